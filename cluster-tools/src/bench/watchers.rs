@@ -11,6 +11,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use bytes::Bytes;
 use proto::etcdserverpb::watch_request::RequestUnion;
 use proto::etcdserverpb::{WatchCreateRequest, WatchRequest};
+use proto::key_range::prefix_end;
 use services::codec::FittedCodec;
 use tokio::sync::mpsc;
 use tokio::task::JoinSet;
@@ -20,7 +21,6 @@ use tonic::codegen::http::uri::PathAndQuery;
 use tonic::transport::Channel;
 use tonic::{Request, Streaming};
 
-use super::workload::prefix_end;
 use super::{LoadOptions, load};
 use crate::ToolError;
 
@@ -78,7 +78,7 @@ impl OpenStream {
         let (requests, waiting) = mpsc::channel(watchers.max(1));
         let create = WatchCreateRequest {
             key: Bytes::from(prefix.to_owned()),
-            range_end: prefix_end(prefix),
+            range_end: prefix_end(prefix.as_bytes()).into(),
             ..WatchCreateRequest::default()
         };
         for _ in 0..watchers {

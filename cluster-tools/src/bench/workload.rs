@@ -6,6 +6,7 @@ use bytes::Bytes;
 use proto::etcdserverpb::compare::{CompareResult, CompareTarget, TargetUnion};
 use proto::etcdserverpb::request_op::Request;
 use proto::etcdserverpb::{Compare, PutRequest, RangeRequest, RequestOp, TxnRequest};
+use proto::key_range::prefix_end;
 use services::etcdserverpb::kv_client::KvClient;
 
 use super::connection::Connection;
@@ -154,7 +155,7 @@ impl Worker {
     async fn list(&mut self) -> Result<u64, tonic::Status> {
         let request = RangeRequest {
             key: Bytes::from(self.prefix.clone()),
-            range_end: prefix_end(&self.prefix),
+            range_end: prefix_end(self.prefix.as_bytes()).into(),
             ..RangeRequest::default()
         };
         long_answer::length(&self.connection, RANGE, &request).await?;
@@ -188,17 +189,6 @@ impl Worker {
         self.random ^= self.random >> 27;
         self.random.wrapping_mul(0x2545_F491_4F6C_DD1D) % self.keys
     }
-}
-
-/// The first key behind all that begin with this text; all keys for an empty one.
-pub(super) fn prefix_end(prefix: &str) -> Bytes {
-    let mut end = prefix.as_bytes().to_vec();
-    match end.last_mut() {
-        // No byte of a text is 0xFF.
-        Some(last) => *last += 1,
-        None => end.push(0),
-    }
-    Bytes::from(end)
 }
 
 /// The key's mod revision after a `cas`: the transaction's own when it wrote, else the one it read.

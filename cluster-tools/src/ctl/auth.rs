@@ -7,11 +7,12 @@ use clap::{Args, Subcommand, ValueEnum};
 use proto::authpb::permission::Type;
 use proto::authpb::{Permission, UserAddOptions};
 use proto::etcdserverpb as pb;
+use proto::key_range::prefix_end;
 use services::etcdserverpb::auth_client::AuthClient;
 
 use super::global::Global;
 use super::prompt;
-use super::range::{ends, prefix_end};
+use super::range::ends;
 use super::show::{self, Output, PrintableAnswer, Table, text};
 use crate::ToolError;
 use crate::wire::Wire;

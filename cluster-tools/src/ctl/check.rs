@@ -12,17 +12,16 @@ use clap::{Args, Subcommand, ValueEnum};
 use futures::future::join_all;
 use indicatif::{ProgressBar, ProgressStyle};
 use proto::etcdserverpb as pb;
+use proto::key_range::prefix_end;
 use rand::Rng as _;
 use services::etcdserverpb::maintenance_client::MaintenanceClient;
 use tokio::signal::unix::{SignalKind, signal};
 
 use super::global::Global;
 use super::observe::ScrapedMetrics;
-use super::range::prefix_end;
 use super::show::{self, MapBuilder, notice};
-use crate::ToolError;
 use crate::catalogue::Id;
-use crate::wire;
+use crate::{ToolError, wire};
 
 /// The verbs of `check`.
 #[derive(Debug, Subcommand)]

@@ -8,10 +8,10 @@
 
 use clap::Args;
 use proto::etcdserverpb::{RangeRequest, RangeResponse};
+use proto::key_range::prefix_end;
 use services::etcdserverpb::kv_client::KvClient;
 
 use super::global::Global;
-use super::range::prefix_end;
 use super::show::{Doc, MapBuilder, Output, Table, answers};
 use crate::ToolError;
 use crate::wire::Wire;

@@ -14,12 +14,12 @@ use std::time::Duration;
 use clap::{ArgAction, Args};
 use proto::etcdserverpb as pb;
 use proto::etcdserverpb::request_op::Request;
+use proto::key_range::prefix_end;
 use proto::mvccpb::event::EventType;
 use services::etcdserverpb::kv_client::KvClient;
 
 use super::flags::login;
 use super::global::Global;
-use super::range::prefix_end;
 use super::show::notice;
 use super::watch_stream::ResumingWatch;
 use crate::ToolError;

@@ -3,6 +3,7 @@
 //! Must not know: what is done with the range.
 
 use clap::Args;
+use proto::key_range::prefix_end;
 
 use crate::ToolError;
 
@@ -57,19 +58,6 @@ pub(crate) fn ends(
     })
 }
 
-/// The end of the range that a prefix names: the prefix with its last byte below 0xff raised, or
-/// `\0`.
-pub(crate) fn prefix_end(prefix: &[u8]) -> Vec<u8> {
-    let mut end = prefix.to_vec();
-    while let Some(last) = end.pop() {
-        if last < 0xff {
-            end.push(last + 1);
-            return end;
-        }
-    }
-    vec![0]
-}
-
 /// A lease id as etcdctl prints and reads it: hexadecimal without a prefix.
 pub(crate) fn parse_lease_id(text: &str) -> Result<i64, String> {
     i64::from_str_radix(text, 16).map_err(|_| format!("bad lease ID {text:?}, expecting ID in Hex"))
@@ -77,7 +65,7 @@ pub(crate) fn parse_lease_id(text: &str) -> Result<i64, String> {
 
 #[cfg(test)]
 mod tests {
-    use super::{ends, parse_lease_id, prefix_end};
+    use super::{ends, parse_lease_id};
 
     #[test]
     fn a_range_is_named_in_one_way_only() {
@@ -85,14 +73,6 @@ mod tests {
         assert_eq!(ends("a", None, true, false).ok(), Some((b"a".to_vec(), b"b".to_vec())));
         assert_eq!(ends("", None, true, false).ok(), Some((vec![0], vec![0])));
         assert_eq!(ends("a", None, false, true).ok(), Some((b"a".to_vec(), vec![0])));
-    }
-
-    #[test]
-    fn the_end_of_a_prefix_is_its_successor() {
-        assert_eq!(prefix_end(b"ab"), b"ac");
-        assert_eq!(prefix_end(b"a\xff"), b"b");
-        assert_eq!(prefix_end(b"\xff\xff"), b"\0");
-        assert_eq!(prefix_end(b""), b"\0");
     }
 
     #[test]

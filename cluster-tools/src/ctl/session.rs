@@ -11,16 +11,15 @@ use proto::etcdserverpb as pb;
 use proto::etcdserverpb::compare::{CompareResult, CompareTarget, TargetUnion};
 use proto::etcdserverpb::request_op::Request;
 use proto::etcdserverpb::response_op::Response;
+use proto::key_range::prefix_end;
 use proto::mvccpb::event::EventType;
 use services::etcdserverpb::lease_client::LeaseClient;
 use tokio::signal::unix::{SignalKind, signal};
 
 use super::global::Global;
-use super::kv;
 use super::lease::Renewal;
-use super::process;
-use super::range::prefix_end;
 use super::watch_stream::ResumingWatch;
+use super::{kv, process};
 use crate::ToolError;
 use crate::catalogue::Id;
 

@@ -17,6 +17,7 @@
 //!
 //! Must not know: sockets, gRPC libraries, the store, behaviour of any kind.
 
+pub mod key_range;
 pub mod limits;
 pub mod metadata;
 pub mod spliced;

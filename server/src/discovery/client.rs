@@ -11,6 +11,7 @@ use proto::etcdserverpb::watch_request::RequestUnion;
 use proto::etcdserverpb::{
     AuthenticateRequest, PutRequest, RangeRequest, WatchCreateRequest, WatchRequest,
 };
+use proto::key_range::prefix_end;
 use proto::mvccpb::KeyValue;
 use rustls::pki_types::ServerName;
 use services::etcdserverpb::auth_client::AuthClient;
@@ -75,7 +76,7 @@ impl DiscoveryClient {
         key: &str,
         is_prefix: bool,
     ) -> Result<(Vec<KeyValue>, i64), DiscoveryFailure> {
-        let range_end = if is_prefix { end_of_prefix(key) } else { Vec::new() };
+        let range_end = if is_prefix { prefix_end(key.as_bytes()) } else { Vec::new() };
         let asked = RangeRequest {
             key: key.as_bytes().to_vec().into(),
             range_end: range_end.into(),
@@ -106,7 +107,7 @@ impl DiscoveryClient {
     ) -> Result<(), DiscoveryFailure> {
         let create = WatchCreateRequest {
             key: prefix.as_bytes().to_vec().into(),
-            range_end: end_of_prefix(prefix).into(),
+            range_end: prefix_end(prefix.as_bytes()).into(),
             start_revision: from,
             ..WatchCreateRequest::default()
         };
@@ -250,15 +251,6 @@ async fn open(
         None => Ok(stream),
         Some(name) => Ok(Box::new(TlsConnector::from(tls).connect(name, stream).await?)),
     }
-}
-
-/// The first key after all that begin so. The prefixes here end with a letter.
-fn end_of_prefix(prefix: &str) -> Vec<u8> {
-    let mut end = prefix.as_bytes().to_vec();
-    if let Some(last) = end.last_mut() {
-        *last += 1;
-    }
-    end
 }
 
 /// What is at the bottom of it: the layers above say nothing.

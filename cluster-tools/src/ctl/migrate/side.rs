@@ -1,6 +1,7 @@
 //! One of the two clusters, and the questions that a migration asks of either.
 
 use proto::etcdserverpb as pb;
+use proto::key_range::prefix_end;
 use services::etcdserverpb::kv_client::KvClient;
 use services::etcdserverpb::lease_client::LeaseClient;
 use services::etcdserverpb::maintenance_client::MaintenanceClient;
@@ -28,16 +29,7 @@ impl Prefix {
         if prefix.is_empty() {
             return Self { from: vec![0], to: vec![0] };
         }
-        let mut to = prefix.as_bytes().to_vec();
-        // The next longer key without this beginning: the last byte that can be raised is.
-        while to.last() == Some(&0xff) {
-            to.pop();
-        }
-        match to.last_mut() {
-            Some(last) => *last += 1,
-            None => to = vec![0],
-        }
-        Self { from: prefix.into(), to }
+        Self { from: prefix.into(), to: prefix_end(prefix.as_bytes()) }
     }
 
     pub(super) fn is_everything(&self) -> bool {

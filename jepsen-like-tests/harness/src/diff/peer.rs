@@ -10,6 +10,7 @@ use anyhow::{Context as _, Result, bail};
 use bytes::Bytes;
 use prost::Message as _;
 use proto::etcdserverpb as pb;
+use proto::key_range::prefix_end;
 use services::etcdserverpb::auth_client::AuthClient;
 use services::etcdserverpb::cluster_client::ClusterClient;
 use services::etcdserverpb::kv_client::KvClient;
@@ -279,14 +280,9 @@ impl DiffPeer {
 
     /// The keys of a queue, those that came first before the others.
     pub(super) async fn queue(&self, queue: &[u8]) -> Result<Vec<Vec<u8>>> {
-        let mut end = queue.to_vec();
-        if let Some(last) = end.last_mut() {
-            // Every queue's name ends with a slash.
-            *last += 1;
-        }
         let request = pb::RangeRequest {
             key: queue.to_vec().into(),
-            range_end: end.into(),
+            range_end: prefix_end(queue).into(),
             sort_target: pb::range_request::SortTarget::Create as i32,
             sort_order: pb::range_request::SortOrder::Ascend as i32,
             ..Default::default()

@@ -8,7 +8,9 @@ use proto::etcdserverpb::{
     Compare, DeleteRangeRequest, PutRequest, RangeRequest, RangeResponse, RequestOp, TxnRequest,
     TxnResponse, request_op, response_op,
 };
-use proto::mvccpb::{Event, KeyValue, event::EventType};
+use proto::key_range::prefix_end;
+use proto::mvccpb::event::EventType;
+use proto::mvccpb::{Event, KeyValue};
 
 use crate::storage::{
     ChangeKind, CompactionRound, KeyChange, PageAnswer, PageRequest, Revision, StoredValue,
@@ -50,7 +52,7 @@ impl KeyPrefix {
         let start = page.start.unwrap_or(page.prefix).max(page.prefix);
         RangeRequest {
             key: self.full(start),
-            range_end: range_end(&self.full(page.prefix)),
+            range_end: prefix_end(&self.full(page.prefix)).into(),
             limit: i64::try_from(page.limit).unwrap_or(i64::MAX),
             revision: page.revision.signed(),
             ..RangeRequest::default()
@@ -146,18 +148,6 @@ fn only_range(answer: TxnResponse) -> Option<RangeResponse> {
         response_op::Response::ResponseRange(range) => Some(range),
         _ => None,
     }
-}
-
-/// The key behind all keys with a prefix. Prefixes are paths, which have no byte 255.
-pub(super) fn range_end(prefix: &[u8]) -> Bytes {
-    let mut end = prefix.to_vec();
-    while let Some(last) = end.pop() {
-        if last < u8::MAX {
-            end.push(last + 1);
-            return Bytes::from(end);
-        }
-    }
-    Bytes::from_static(b"\0")
 }
 
 /// Raises the record of compaction, if it is at the round that is known.

@@ -10,6 +10,7 @@ use proto::etcdserverpb::watch_request::RequestUnion;
 use proto::etcdserverpb::{
     StatusRequest, WatchCreateRequest, WatchProgressRequest, WatchRequest, WatchResponse,
 };
+use proto::key_range::prefix_end;
 use proto::{metadata, status};
 use services::etcdserverpb::maintenance_client::MaintenanceClient;
 use services::etcdserverpb::watch_client::WatchClient;
@@ -20,7 +21,7 @@ use tonic::{Request, Status};
 
 use super::calls::{Calls, SILENT, read_error};
 use super::endpoints::GrpcService;
-use super::messages::{KeyPrefix, range_end};
+use super::messages::KeyPrefix;
 use super::monitor::EndpointState;
 use crate::storage::{ChangeBatch, Revision, StorageError, StorageWatch, WatchFrom};
 
@@ -100,7 +101,7 @@ fn is_right_about_progress(version: &str) -> bool {
 fn create(keys: &KeyPrefix, watch: WatchFrom<'_>) -> WatchCreateRequest {
     let key = keys.full(watch.prefix);
     WatchCreateRequest {
-        range_end: range_end(&key),
+        range_end: prefix_end(&key).into(),
         key,
         start_revision: watch.revision.signed(),
         progress_notify: true,

@@ -13,6 +13,7 @@ use proto::etcdserverpb::request_op::Request as Op;
 use proto::etcdserverpb::{
     Compare, DeleteRangeRequest, PutRequest, RangeRequest, RequestOp, ResponseHeader, TxnRequest,
 };
+use proto::key_range::prefix_end;
 use proto::mvccpb::KeyValue;
 use proto::mvccpb::event::EventType;
 use proto::spliced::{self, response_op};
@@ -23,15 +24,6 @@ use super::own_client::{FirstKey, OwnClient, OwnWatch, decoded};
 /// The prefix under which a name's callers queue.
 pub(crate) fn prefix_of(name: &[u8]) -> Vec<u8> {
     [name, b"/"].concat()
-}
-
-/// The end of the range of all keys with this prefix, which ends in `/`.
-fn end_of(prefix: &[u8]) -> Bytes {
-    let mut end = prefix.to_vec();
-    if let Some(last) = end.last_mut() {
-        *last += 1;
-    }
-    end.into()
 }
 
 /// A caller's key in a queue.
@@ -94,7 +86,7 @@ impl QueuePlace {
 
     /// Watches for new queue entries under a prefix from a revision on.
     pub(crate) async fn comers(client: &OwnClient, prefix: &[u8], from: i64) -> OwnWatch {
-        client.watch(prefix.to_vec().into(), end_of(prefix), from).await
+        client.watch(prefix.to_vec().into(), prefix_end(prefix).into(), from).await
     }
 
     /// The read of the caller's own key.
@@ -157,7 +149,7 @@ fn key_of(prefix: &[u8], lease: i64) -> Bytes {
 fn oldest_of(prefix: &[u8]) -> RangeRequest {
     RangeRequest {
         key: prefix.to_vec().into(),
-        range_end: end_of(prefix),
+        range_end: prefix_end(prefix).into(),
         limit: 1,
         sort_order: SortOrder::Ascend.into(),
         sort_target: SortTarget::Create.into(),
