@@ -1,6 +1,6 @@
 //! What an expression may name: variables with their types, and the objects that these are made of.
 
-use std::collections::{BTreeMap, BTreeSet, HashMap};
+use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
 
 use crate::shape::{ObjectShape, Shape, ShapeKind};
@@ -20,11 +20,10 @@ pub struct Environment {
     pub(crate) variables: BTreeMap<String, Type>,
     /// What the objects are made of that variables have, by the names of their types.
     pub(crate) objects: HashMap<Arc<str>, Arc<ObjectShape>>,
-    /// The types that expressions may name: those that they can make.
-    pub(crate) named: BTreeSet<Arc<str>>,
     /// What sizes are estimated by: the shape of `self`.
     pub(crate) sizes: Option<Arc<Shape>>,
     pub(crate) binds: bool,
+    /// Whether `jsonpatch.escapeKey`, `JSONPatch` and `Object` exist, as in mutating policies.
     pub(crate) patches: bool,
     /// The types of the fields of `variables`, which admission policies define.
     pub(crate) policy_variables: HashMap<String, Type>,
@@ -69,25 +68,9 @@ impl Environment {
         self
     }
 
-    /// Adds what mutating admission policies have: `jsonpatch.escapeKey`, `JSONPatch` and `Object`.
-    #[must_use]
-    pub fn with_patches(mut self) -> Environment {
-        self.patches = true;
-        self
-    }
-
-    /// Lets expressions make objects of this shape: `JSONPatch{op: "add"}`.
-    #[must_use]
-    pub fn object_type(mut self, shape: &Arc<Shape>) -> Environment {
-        let before: BTreeSet<Arc<str>> = self.objects.keys().cloned().collect();
-        self.know_objects(shape);
-        self.named.extend(self.objects.keys().filter(|name| !before.contains(*name)).cloned());
-        self
-    }
-
     /// Whether expressions may name this type and make objects of it.
     pub(crate) fn has_named_type(&self, name: &str) -> bool {
-        self.named.contains(name) || (self.patches && (name == JSON_PATCH || is_object_part(name)))
+        self.patches && (name == JSON_PATCH || is_object_part(name))
     }
 
     /// The type of an object's field; `None` if it has no such field.

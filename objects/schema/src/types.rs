@@ -383,11 +383,6 @@ impl PatchStrategy {
     pub fn merges(self) -> bool {
         matches!(self, Self::Merge | Self::MergeRetainKeys)
     }
-
-    /// Whether `$retainKeys` is understood.
-    pub fn retains_keys(self) -> bool {
-        matches!(self, Self::RetainKeys | Self::MergeRetainKeys)
-    }
 }
 
 /// One version of a custom resource, as documents describe it.

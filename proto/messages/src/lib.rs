@@ -2,7 +2,7 @@
 //!
 //! What is here:
 //! - etcd 3.7's published packages ([`etcdserverpb`], [`mvccpb`], [`authpb`], [`v3lockpb`],
-//!   [`v3electionpb`], [`membershippb`], [`versionpb`]), generated from our own `.proto` files;
+//!   [`v3electionpb`], [`membershippb`]), generated from our own `.proto` files;
 //! - [`spliced`]: wire-identical forms of the hot answers that carry already encoded key-values;
 //! - [`log`] and [`peer`]: what the Raft log holds and what members say to each other;
 //! - [`status`]: etcd's error table; [`metadata`]: the names of gRPC metadata.
@@ -22,7 +22,6 @@ pub mod limits;
 pub mod metadata;
 pub mod spliced;
 pub mod status;
-pub mod versionpb;
 
 /// etcd's request and answer messages.
 ///

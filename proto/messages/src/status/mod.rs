@@ -21,11 +21,3 @@ pub const WATCH_COMPACTED: &str = "etcdserver: mvcc: required revision has been 
 pub const WATCH_RANGE_EMPTY: &str = "mvcc: watcher range is empty";
 /// Why a watch with an id that is in use on its stream is canceled.
 pub const WATCH_ID_DUPLICATE: &str = "mvcc: duplicate watch ID provided on the WatchStream";
-/// The text, with the code Unknown, of a lock request whose session's lease ran out.
-pub const LOCK_SESSION_EXPIRED: &str = "mutex: session is expired";
-/// The text, with the code Unknown, of an election that has no leader.
-pub const ELECTION_NO_LEADER: &str = "election: no leader";
-/// The text, with the code Unknown, of a `Proclaim` or `Resign` by a client that is not the leader.
-pub const ELECTION_NOT_LEADER: &str = "election: not leader";
-/// The text, with the code Unknown, of an election request without its leader.
-pub const ELECTION_LEADER_MISSING: &str = "\"leader\" field must be provided";
