@@ -15,5 +15,5 @@ mod patch;
 mod tests;
 
 pub use compiler::{AdmissionCompiler, Expression, ExpressionFault, PolicyVariables, Purpose};
-pub use evaluator::{BudgetExceeded, Evaluator, RequestValues};
-pub use patch::patch_json;
+pub use evaluator::{BudgetExceeded, Evaluator, ExpressionError, RequestValues};
+pub use patch::{PatchValueError, patch_json};

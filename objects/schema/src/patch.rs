@@ -18,7 +18,7 @@ use crate::types::{Schema, TypeId};
 
 pub use go_text::go_text;
 pub(crate) use go_text::go_type;
-pub use restore::restore_types;
+pub use restore::{RestoreError, restore_types};
 
 /// How many operations a JSON patch may have.
 pub const JSON_PATCH_OPERATIONS_MAX: usize = 10_000;

@@ -28,9 +28,11 @@ use std::collections::BTreeMap;
 
 use ::values::regex::{Regex, RegexError};
 
+pub use self::checks::paths::FieldPathError;
 pub use self::faults::{Fault, FaultKind};
 pub use self::formats::is_known as is_known_format;
 pub use self::place::SchemaPath;
+pub use self::read::UnsupportedSchema;
 use crate::Value;
 use crate::types::{ListType, MapType, Name};
 

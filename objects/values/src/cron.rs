@@ -10,6 +10,7 @@
 //! above 1 does. *Source*: the parser that Kubernetes uses, robfig/cron 3.0.1.
 
 mod calendar;
+mod error;
 mod field;
 
 use std::iter::successors;
@@ -19,6 +20,7 @@ use jiff::{SignedDuration, Timestamp};
 
 use crate::{duration, zone};
 use calendar::Calendar;
+pub use error::ScheduleError;
 
 /// When to act.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -40,19 +42,18 @@ impl Schedule {
     /// Reads a line.
     ///
     /// *Errors*: what is wrong with it, in the words of Kubernetes' parser.
-    pub fn parse(line: &str) -> Result<Self, String> {
+    pub fn parse(line: &str) -> Result<Self, ScheduleError> {
         if line.is_empty() {
-            return Err("empty spec string".to_owned());
+            return Err(ScheduleError::Empty);
         }
         let Some(zoned) = line.strip_prefix("TZ=").or_else(|| line.strip_prefix("CRON_TZ=")) else {
             return Ok(Schedule { zone: None, times: Times::parse(line)? });
         };
         let Some((name, rest)) = zoned.split_once(' ') else {
-            // Compat: there the parser panics, and the API server answers what the panic says.
-            let panic = "runtime error: slice bounds out of range [:-1]";
-            return Err(format!("invalid schedule format: {panic}"));
+            return Err(ScheduleError::OnlyZone);
         };
-        let found = zone::find(name).map_err(|why| format!("provided bad location {name}: {why}"));
+        let found = zone::find(name)
+            .map_err(|reason| ScheduleError::Zone { name: name.to_owned(), reason });
         Ok(Schedule { zone: Some(found?), times: Times::parse(rest.trim())? })
     }
 
@@ -90,7 +91,7 @@ impl Schedule {
 }
 
 impl Times {
-    fn parse(line: &str) -> Result<Self, String> {
+    fn parse(line: &str) -> Result<Self, ScheduleError> {
         let fields = match line {
             "@yearly" | "@annually" => "0 0 1 1 *",
             "@monthly" => "0 0 1 * *",
@@ -104,12 +105,12 @@ impl Times {
     }
 }
 
-fn every(word: &str) -> Result<Times, String> {
+fn every(word: &str) -> Result<Times, ScheduleError> {
     let Some(text) = word.strip_prefix("@every ") else {
-        return Err(format!("unrecognized descriptor: {word}"));
+        return Err(ScheduleError::Descriptor(word.to_owned()));
     };
-    let nanos =
-        duration::parse(text).map_err(|why| format!("failed to parse duration {word}: {why}"))?;
+    let nanos = duration::parse(text)
+        .map_err(|reason| ScheduleError::Duration { line: word.to_owned(), reason })?;
     let seconds = SignedDuration::from_nanos(nanos).as_secs();
     Ok(Times::Every(SignedDuration::from_secs(seconds.max(1))))
 }

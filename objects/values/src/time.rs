@@ -13,6 +13,27 @@ const MICROS: &str = "2006-01-02T15:04:05.000000Z07:00";
 /// Seconds of the unix epoch at Go's zero time, the start of year 1.
 const ZERO_SECONDS: i64 = -62_135_596_800;
 
+/// The reason why a text is not a time. The messages are those of Go.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+#[expect(missing_docs, reason = "the messages explain the fields")]
+pub enum TimeError {
+    /// The rest of the text does not start with the next element of the layout.
+    #[error(
+        "parsing time {} as {}: cannot parse {} as {}",
+        quoted_bytes(.text),
+        quoted_bytes(.layout),
+        quoted_bytes(.rest),
+        quoted_bytes(.element)
+    )]
+    Syntax { text: String, layout: &'static str, rest: String, element: &'static str },
+    /// A part, such as the month, is out of range.
+    #[error("parsing time {}: {part} out of range", quoted_bytes(.text))]
+    OutOfRange { text: String, part: &'static str },
+    /// More text follows the time.
+    #[error("parsing time {}: extra text: {}", quoted_bytes(.text), quoted_bytes(.rest))]
+    ExtraText { text: String, rest: String },
+}
+
 /// A point in time.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Time {
@@ -27,16 +48,12 @@ impl Time {
     pub const ZERO: Self = Self { seconds: ZERO_SECONDS, nanos: 0 };
 
     /// Reads the text of a `meta/v1.Time`.
-    ///
-    /// *Errors*: Go's words.
-    pub fn parse(text: &str) -> Result<Self, String> {
+    pub fn parse(text: &str) -> Result<Self, TimeError> {
         Parser { text, rest: text, layout: SECONDS, micros: false }.parse()
     }
 
     /// Reads the text of a `meta/v1.MicroTime`: exactly six digits behind the seconds.
-    ///
-    /// *Errors*: Go's words.
-    pub fn parse_micros(text: &str) -> Result<Self, String> {
+    pub fn parse_micros(text: &str) -> Result<Self, TimeError> {
         Parser { text, rest: text, layout: MICROS, micros: true }.parse()
     }
 
@@ -131,7 +148,7 @@ struct Parser<'text> {
 }
 
 impl Parser<'_> {
-    fn parse(mut self) -> Result<Time, String> {
+    fn parse(mut self) -> Result<Time, TimeError> {
         let year = self.digits(4, "2006")?;
         self.literal("-")?;
         let month = self.ranged("01", 1, 12, "month")?;
@@ -146,35 +163,34 @@ impl Parser<'_> {
         let nanos = if self.micros { self.six_digits()? } else { self.any_digits() };
         let offset = self.zone()?;
         if !self.rest.is_empty() {
-            return Err(self.plain(&format!("extra text: {}", quoted_bytes(self.rest))));
+            return Err(TimeError::ExtraText {
+                text: self.text.to_owned(),
+                rest: self.rest.to_owned(),
+            });
         }
         let date = Civil { year, month, day };
         if day < 1 || day > date.days_in_month() {
-            return Err(self.plain("day out of range"));
+            return Err(self.out_of_range("day"));
         }
         let seconds = date.to_days() * 86_400 + hour * 3600 + minute * 60 + second - offset;
         Ok(Time { seconds, nanos })
     }
 
-    fn plain(&self, what: &str) -> String {
-        format!("parsing time {}: {what}", quoted_bytes(self.text))
+    fn out_of_range(&self, part: &'static str) -> TimeError {
+        TimeError::OutOfRange { text: self.text.to_owned(), part }
     }
 
-    fn at(&self, rest: &str, element: &str) -> String {
-        let (text, layout) = (quoted_bytes(self.text), quoted_bytes(self.layout));
-        format!(
-            "parsing time {text} as {layout}: cannot parse {} as {}",
-            quoted_bytes(rest),
-            quoted_bytes(element)
-        )
+    fn at(&self, rest: &str, element: &'static str) -> TimeError {
+        let (text, rest) = (self.text.to_owned(), rest.to_owned());
+        TimeError::Syntax { text, layout: self.layout, rest, element }
     }
 
-    fn literal(&mut self, literal: &str) -> Result<(), String> {
+    fn literal(&mut self, literal: &'static str) -> Result<(), TimeError> {
         self.rest = self.rest.strip_prefix(literal).ok_or_else(|| self.at(self.rest, literal))?;
         Ok(())
     }
 
-    fn digits(&mut self, count: usize, element: &str) -> Result<i64, String> {
+    fn digits(&mut self, count: usize, element: &'static str) -> Result<i64, TimeError> {
         let digits = self.rest.get(..count).filter(|digits| all_digits(digits));
         let number = digits.and_then(|digits| digits.parse().ok());
         let number = number.ok_or_else(|| self.at(self.rest, element))?;
@@ -182,22 +198,28 @@ impl Parser<'_> {
         Ok(number)
     }
 
-    fn ranged(&mut self, element: &str, min: i64, max: i64, name: &str) -> Result<i64, String> {
+    fn ranged(
+        &mut self,
+        element: &'static str,
+        min: i64,
+        max: i64,
+        name: &'static str,
+    ) -> Result<i64, TimeError> {
         let number = self.digits(2, element)?;
         if (min..=max).contains(&number) {
             return Ok(number);
         }
-        Err(self.plain(&format!("{name} out of range")))
+        Err(self.out_of_range(name))
     }
 
     /// Compat: Go takes an hour of one digit.
-    fn hour(&mut self) -> Result<i64, String> {
+    fn hour(&mut self) -> Result<i64, TimeError> {
         let count = self.rest.bytes().take(2).take_while(u8::is_ascii_digit).count();
         let number = self.digits(count.max(1), "15")?;
-        if number < 24 { Ok(number) } else { Err(self.plain("hour out of range")) }
+        if number < 24 { Ok(number) } else { Err(self.out_of_range("hour")) }
     }
 
-    fn six_digits(&mut self) -> Result<u32, String> {
+    fn six_digits(&mut self) -> Result<u32, TimeError> {
         let wrong = || self.at(self.rest, ".000000");
         let fraction = self.rest.get(..7).ok_or_else(wrong)?;
         let digits = fraction.strip_prefix(['.', ',']).filter(|digits| all_digits(digits));
@@ -218,7 +240,7 @@ impl Parser<'_> {
         nine.fold(0, |nanos, digit| nanos * 10 + u32::from(digit - b'0'))
     }
 
-    fn zone(&mut self) -> Result<i64, String> {
+    fn zone(&mut self) -> Result<i64, TimeError> {
         if let Some(rest) = self.rest.strip_prefix('Z') {
             self.rest = rest;
             return Ok(0);
@@ -237,10 +259,10 @@ impl Parser<'_> {
         let number = |text: &str| text.parse::<i64>().map_err(|_| wrong());
         let (hours, minutes) = (number(hours)?, number(minutes)?);
         if hours > 24 {
-            return Err(self.plain("time zone offset hour out of range"));
+            return Err(self.out_of_range("time zone offset hour"));
         }
         if minutes > 60 {
-            return Err(self.plain("time zone offset minute out of range"));
+            return Err(self.out_of_range("time zone offset minute"));
         }
         self.rest = &self.rest[6..];
         Ok(sign * (hours * 3600 + minutes * 60))
@@ -281,7 +303,7 @@ mod tests {
     /// What kube-apiserver 1.37.0 answered for each.
     #[test]
     fn what_is_no_time_is_refused_in_the_words_of_go() {
-        let cannot = |text: &str, rest: &str, element: &str| {
+        let cannot = |text: &str, rest: &str, element: &'static str| {
             format!(
                 "parsing time \"{text}\" as \"{SECONDS}\": cannot parse \"{rest}\" as \"{element}\""
             )
@@ -294,7 +316,7 @@ mod tests {
             ("2026-01-02t03:04:05z", "t03:04:05z", "T"),
             (" 2026-01-02T03:04:05Z", " 2026-01-02T03:04:05Z", "2006"),
         ] {
-            assert_eq!(Time::parse(text), Err(cannot(text, rest, element)));
+            assert_eq!(Time::parse(text).unwrap_err().to_string(), cannot(text, rest, element));
         }
         for (text, what) in [
             ("2026-13-02T03:04:05Z", "month out of range"),
@@ -303,7 +325,10 @@ mod tests {
             ("2026-01-02T03:04:05+25:00", "time zone offset hour out of range"),
             ("2026-01-02T03:04:05Zx", "extra text: \"x\""),
         ] {
-            assert_eq!(Time::parse(text), Err(format!("parsing time \"{text}\": {what}")));
+            assert_eq!(
+                Time::parse(text).unwrap_err().to_string(),
+                format!("parsing time \"{text}\": {what}")
+            );
         }
     }
 
@@ -315,7 +340,7 @@ mod tests {
             ("2026-01-02T03:04:05.67Z", ".67Z", ".000000"),
             ("2026-01-02T03:04:05.678912345+02:00", "345+02:00", "Z07:00"),
         ] {
-            let error = Time::parse_micros(text).expect_err(text);
+            let error = Time::parse_micros(text).expect_err(text).to_string();
             let expected = format!(
                 "parsing time \"{text}\" as \"{MICROS}\": cannot parse \"{rest}\" as \"{element}\""
             );

@@ -42,6 +42,18 @@ pub struct RequestValues<'a> {
 )]
 pub struct BudgetExceeded;
 
+/// The reason why an expression has no value. The messages are those of kube-apiserver.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+#[expect(missing_docs, reason = "the messages explain the fields")]
+pub enum ExpressionError {
+    /// The expression did not compile, with this message.
+    #[error("compilation error: {0}")]
+    Compilation(String),
+    /// The evaluation failed.
+    #[error("expression '{expression}' resulted in error: {failure}")]
+    Evaluation { expression: String, failure: Failure },
+}
+
 /// Evaluates expressions that share their variables and a budget.
 #[derive(Debug)]
 pub struct Evaluator<'a> {
@@ -94,12 +106,15 @@ impl<'a> Evaluator<'a> {
     pub fn evaluate(
         &mut self,
         expression: &'a Expression,
-    ) -> Result<Result<Value<'a>, String>, BudgetExceeded> {
+    ) -> Result<Result<Value<'a>, ExpressionError>, BudgetExceeded> {
         let program = match &expression.program {
             Ok(program) => program,
-            Err(fault) => return Ok(Err(format!("compilation error: {fault}"))),
+            Err(fault) => return Ok(Err(ExpressionError::Compilation(fault.to_string()))),
         };
-        let failed = |why| format!("expression '{}' resulted in error: {why}", expression.text);
+        let failed = |failure| ExpressionError::Evaluation {
+            expression: expression.text.to_string(),
+            failure,
+        };
         loop {
             match self.run(program, self.values.len())? {
                 RunEnd::Done(outcome) => return Ok(outcome.map_err(failed)),

@@ -12,11 +12,34 @@ use crate::{Map, Value};
 /// As deep as the body of a request may be.
 const DEPTH_MAX: usize = 100;
 
+/// The reason why the value of a mutation cannot be converted to JSON.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+#[expect(missing_docs, reason = "the messages explain the fields")]
+pub enum PatchValueError {
+    /// The JSON is larger than a request may be.
+    #[error("the patch is larger than {REQUEST_BYTES_MAX} bytes")]
+    TooLarge,
+    /// The value is nested more deeply than a request may be.
+    #[error("exceeded max depth of {DEPTH_MAX}")]
+    TooDeep,
+    /// JSON has no form for this value.
+    #[error("{0} cannot be converted to JSON")]
+    Unsupported(String),
+    /// This key of a map is not a string.
+    #[error("map key {0} is not a string")]
+    Key(String),
+    /// An object's type is not named after its path, as `Object.spec` is.
+    #[error(
+        "type mismatch: unexpected type name {}, expected {}, which matches field name path from \
+         root Object type",
+        quoted(.name),
+        quoted(.expected)
+    )]
+    TypeName { name: String, expected: String },
+}
+
 /// Returns the JSON of a value.
-///
-/// *Errors*: JSON cannot hold it, it is larger than a request may be, or the type of an object is
-/// not named after its place, as `Object.spec` is.
-pub fn patch_json(value: &Value<'_>) -> Result<Json, String> {
+pub fn patch_json(value: &Value<'_>) -> Result<Json, PatchValueError> {
     PatchWriter { bytes_left: REQUEST_BYTES_MAX }.json(value, None, 0)
 }
 
@@ -25,10 +48,9 @@ struct PatchWriter {
 }
 
 impl PatchWriter {
-    fn spend(&mut self, bytes: usize) -> Result<(), String> {
+    fn spend(&mut self, bytes: usize) -> Result<(), PatchValueError> {
         let left = self.bytes_left.checked_sub(bytes as u64);
-        let too_large = || format!("the patch is larger than {REQUEST_BYTES_MAX} bytes");
-        self.bytes_left = left.ok_or_else(too_large)?;
+        self.bytes_left = left.ok_or(PatchValueError::TooLarge)?;
         Ok(())
     }
 
@@ -38,9 +60,9 @@ impl PatchWriter {
         value: &Value<'_>,
         place: Option<&str>,
         depth: usize,
-    ) -> Result<Json, String> {
+    ) -> Result<Json, PatchValueError> {
         if depth > DEPTH_MAX {
-            return Err(format!("exceeded max depth of {DEPTH_MAX}"));
+            return Err(PatchValueError::TooDeep);
         }
         let json = match value {
             Value::Null | Value::Optional(None) => Json::Null,
@@ -60,24 +82,28 @@ impl PatchWriter {
                 Json::Array(elements.collect::<Result<_, _>>()?)
             }
             Value::Map(map) => self.object(map, place, depth + 1)?,
-            other => return Err(format!("{other} cannot be converted to JSON")),
+            other => return Err(PatchValueError::Unsupported(other.to_string())),
         };
         self.spend(2 + json.as_str().map_or(0, str::len))?;
         Ok(json)
     }
 
-    fn object(&mut self, map: &Map<'_>, place: Option<&str>, depth: usize) -> Result<Json, String> {
+    fn object(
+        &mut self,
+        map: &Map<'_>,
+        place: Option<&str>,
+        depth: usize,
+    ) -> Result<Json, PatchValueError> {
         let name = map.object_name().filter(|name| is_object_part(name));
         if let Some((name, place)) = name.zip(place).filter(|(name, place)| name != place) {
-            let (name, place) = (quoted(name), quoted(place));
-            return Err(format!(
-                "type mismatch: unexpected type name {name}, expected {place}, which matches field \
-                 name path from root Object type"
-            ));
+            return Err(PatchValueError::TypeName {
+                name: name.to_owned(),
+                expected: place.to_owned(),
+            });
         }
         let mut members = serde_json::Map::new();
         for (key, value) in map.iter() {
-            let key = key.as_str().ok_or_else(|| format!("map key {key} is not a string"))?;
+            let key = key.as_str().ok_or_else(|| PatchValueError::Key(key.to_string()))?;
             self.spend(key.len())?;
             let inside = name.map(|name| format!("{name}.{key}"));
             members.insert(key.to_owned(), self.json(&value, inside.as_deref().or(place), depth)?);

@@ -22,7 +22,8 @@ fn chain(first: &str, next: &str, more: usize, text: &str, budget: u64) -> Resul
         namespace: null,
     };
     let value = Evaluator::new(values, &variables, budget).evaluate(&expression);
-    patch_json(&value.map_err(|error| error.to_string())??)
+    let value = value.map_err(|error| error.to_string())?.map_err(|error| error.to_string())?;
+    patch_json(&value).map_err(|error| error.to_string())
 }
 
 #[test]

@@ -94,7 +94,7 @@ fn local(arguments: &Arguments<'_, '_>) -> Result<DateTime, Failure> {
     if name.contains(':') {
         return Ok(civil(moment, zone_offset(name)?));
     }
-    let zone = values::zone::find(name).map_err(Failure::error)?;
+    let zone = values::zone::find(name).map_err(|error| Failure::error(error.to_string()))?;
     Ok(civil(moment, offset_at(&zone, moment).seconds()))
 }
 

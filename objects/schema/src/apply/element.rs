@@ -85,26 +85,43 @@ fn json_name(prefix: &str, value: &Value) -> String {
     text
 }
 
+/// The reason why a value is not a set of fields in the format `FieldsV1`.
+#[derive(Debug, thiserror::Error)]
+pub enum FieldSetError {
+    /// A set is not a JSON object.
+    #[error("fields that are no object")]
+    NotAnObject,
+    /// A name has no prefix, such as `f:`.
+    #[error("missing colon: {0}")]
+    MissingPrefix(String),
+    /// The keys after `k:` are not a JSON object.
+    #[error("keys that are no object: {0}")]
+    InvalidKeys(String),
+    /// The text after `k:` or `v:` is not JSON.
+    #[error(transparent)]
+    Json(#[from] serde_json::Error),
+    /// The text after `i:` is not an integer.
+    #[error(transparent)]
+    Index(#[from] std::num::ParseIntError),
+}
+
 /// Converts a name that another program wrote to our form; `None` if its prefix is unknown.
 ///
 /// *Errors*: the name is malformed.
-pub(super) fn canonical(name: &str) -> Result<Option<String>, String> {
+pub(super) fn canonical(name: &str) -> Result<Option<String>, FieldSetError> {
     let Some((sort, rest)) = name.split_at_checked(2).filter(|(sort, _)| sort.ends_with(':'))
     else {
-        return Err(format!("missing colon: {name}"));
+        return Err(FieldSetError::MissingPrefix(name.to_owned()));
     };
-    let json = || serde_json::from_str::<Value>(rest).map_err(|error| error.to_string());
+    let json = || serde_json::from_str::<Value>(rest);
     match sort {
         "f:" => Ok(Some(name.to_owned())),
-        "v:" => json().map(|value| Some(json_name("v:", &value))),
+        "v:" => Ok(Some(json_name("v:", &json()?))),
         "k:" => match json()? {
             keys @ Value::Object(_) => Ok(Some(json_name("k:", &keys))),
-            _ => Err(format!("keys that are no object: {name}")),
+            _ => Err(FieldSetError::InvalidKeys(name.to_owned())),
         },
-        "i:" => match rest.parse::<i64>() {
-            Ok(index) => Ok(Some(format!("i:{index}"))),
-            Err(error) => Err(error.to_string()),
-        },
+        "i:" => Ok(Some(format!("i:{}", rest.parse::<i64>()?))),
         _ => Ok(None),
     }
 }

@@ -20,6 +20,7 @@ mod prune;
 mod set;
 
 pub use changes::{Changes, changes};
+pub use element::FieldSetError;
 pub use element::UnnamedElement;
 pub use fault::fault;
 pub use layout::{Layout, LayoutForm};

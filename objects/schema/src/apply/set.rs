@@ -8,7 +8,7 @@
 
 use serde_json::Map;
 
-use super::element;
+use super::element::{self, FieldSetError};
 use crate::Value;
 
 /// In a field's object: the field itself is in the set, too.
@@ -31,12 +31,12 @@ impl FieldSet {
     /// Reads what a client wrote.
     ///
     /// *Errors*: it is not a set of fields.
-    pub fn read(fields: &Value) -> Result<Self, String> {
+    pub fn read(fields: &Value) -> Result<Self, FieldSetError> {
         let Value::Object(members) = fields else {
             return if fields.is_null() {
                 Ok(Self::default())
             } else {
-                Err("fields that are no object".to_owned())
+                Err(FieldSetError::NotAnObject)
             };
         };
         let mut set = Map::new();

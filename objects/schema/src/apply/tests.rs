@@ -141,7 +141,7 @@ fn masks_keep_back_whole_parts_or_let_only_some_through() {
 fn sets_that_clients_wrote_are_read_in_any_form_and_refused_if_they_are_none() {
     let read = |fields: Value| FieldSet::read(&fields).map(FieldSet::into_value);
     let keys = json!({"k:{ \"b\": 1, \"a\": \"<\" }": {}, "x:new": {}});
-    assert_eq!(read(keys), Ok(json!({"k:{\"a\":\"\\u003c\",\"b\":1}": {}})));
+    assert_eq!(read(keys).unwrap(), json!({"k:{\"a\":\"\\u003c\",\"b\":1}": {}}));
     assert!(read(json!({"spec": {}})).is_err());
     assert!(read(json!({"v:{": {}})).is_err());
     assert!(read(json!([1])).is_err());

@@ -45,7 +45,8 @@ pub(super) fn apply(
     let merger = Merger { schema, merged_again_bytes: Cell::new(0) };
     let shape = Shape::Object(kind);
     let mut merged = Value::Object(merger.map(original, &mut patch, &shape)?);
-    restore::restore_types(schema, kind, &mut merged).map_err(|wrong| invalid(&patch, wrong))?;
+    restore::restore_types(schema, kind, &mut merged)
+        .map_err(|error| invalid(&patch, error.to_string()))?;
     Ok(merged)
 }
 

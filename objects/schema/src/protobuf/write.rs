@@ -6,7 +6,7 @@ use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use bytes::Bytes;
 use values::duration;
-use values::time::Time;
+use values::time::{Time, TimeError};
 
 use super::read::{FIRST, FOURTH, RAW, SECOND, THIRD};
 use super::wire::Backwards;
@@ -148,7 +148,8 @@ impl<'schema> Write<'schema> {
             Shape::Duration => {
                 let nanos = match value {
                     Value::Null => 0,
-                    other => duration::parse(text(other)?).map_err(ProtobufError::Mismatch)?,
+                    other => duration::parse(text(other)?)
+                        .map_err(|error| ProtobufError::Mismatch(error.to_string()))?,
                 };
                 self.out.varint_field(FIRST, nanos.cast_unsigned());
             }
@@ -175,11 +176,12 @@ impl<'schema> Write<'schema> {
         Ok(())
     }
 
-    fn time(&mut self, value: &Value, parse: fn(&str) -> Result<Time, String>) -> EncodeResult {
+    fn time(&mut self, value: &Value, parse: fn(&str) -> Result<Time, TimeError>) -> EncodeResult {
         if value.is_null() {
             return Ok(());
         }
-        let time = parse(text(value)?).map_err(ProtobufError::Mismatch)?;
+        let time =
+            parse(text(value)?).map_err(|error| ProtobufError::Mismatch(error.to_string()))?;
         if time != Time::ZERO {
             self.out.varint_field(SECOND, u64::from(time.nanos));
             self.out.varint_field(FIRST, time.seconds.cast_unsigned());

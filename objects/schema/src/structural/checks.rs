@@ -8,7 +8,7 @@
 
 mod defaults;
 mod openapi;
-mod paths;
+pub(super) mod paths;
 mod rules;
 mod structure;
 
@@ -69,7 +69,7 @@ pub fn check(at: &SchemaPath<'_>, schema: &Value, has_status: bool) -> Vec<Fault
     }
     faults.extend(openapi::check(at, schema));
     if let (true, Err(why)) = (faults.is_empty(), read) {
-        faults.push(Fault::invalid(at, "", why));
+        faults.push(Fault::invalid(at, "", why.to_string()));
     }
     faults
 }

@@ -13,20 +13,31 @@ use crate::types::{ListType, MapType, Name};
 const UNSUPPORTED: [&str; 7] =
     ["id", "schema", "$ref", "patternProperties", "dependencies", "additionalItems", "definitions"];
 
+/// A construct of OpenAPI that a structural schema cannot have.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+pub enum UnsupportedSchema {
+    /// The schema uses this keyword.
+    #[error("OpenAPIV3Schema '{0}' is not supported")]
+    Keyword(&'static str),
+    /// The keyword `items` holds a list of schemas.
+    #[error("OpenAPIV3Schema 'items' must be a schema, but is an array")]
+    ItemsArray,
+}
+
 impl StructuralSchema {
     /// The schema that a definition gives.
     ///
     /// *Errors*: it has something that no structural schema can have.
-    pub fn read(schema: &Value) -> Result<Self, String> {
+    pub fn read(schema: &Value) -> Result<Self, UnsupportedSchema> {
         let Some(map) = schema.as_object() else { return Ok(Self::default()) };
         for name in UNSUPPORTED {
             let found = map.get(if name == "schema" { "$schema" } else { name });
             if found.is_some_and(|value| !is_zero(value)) {
-                return Err(format!("OpenAPIV3Schema '{name}' is not supported"));
+                return Err(UnsupportedSchema::Keyword(name));
             }
         }
         if map.get("items").is_some_and(Value::is_array) {
-            return Err("OpenAPIV3Schema 'items' must be a schema, but is an array".to_owned());
+            return Err(UnsupportedSchema::ItemsArray);
         }
         let mut read = Self {
             kind: text(map, "type").into(),
@@ -92,23 +103,23 @@ fn list_type(map: &Map<String, Value>) -> ListType {
 
 type ChildSchema = Option<Box<StructuralSchema>>;
 
-fn one(schema: Option<&Value>) -> Result<ChildSchema, String> {
+fn one(schema: Option<&Value>) -> Result<ChildSchema, UnsupportedSchema> {
     let schema = schema.filter(|schema| schema.is_object());
     schema.map(|schema| StructuralSchema::read(schema).map(Box::new)).transpose()
 }
 
-fn all(map: &Map<String, Value>, name: &str) -> Result<Vec<StructuralSchema>, String> {
+fn all(map: &Map<String, Value>, name: &str) -> Result<Vec<StructuralSchema>, UnsupportedSchema> {
     list(map, name).iter().map(StructuralSchema::read).collect()
 }
 
 fn properties(
     map: &Map<String, Value>,
-) -> Result<std::collections::BTreeMap<Name, StructuralSchema>, String> {
+) -> Result<std::collections::BTreeMap<Name, StructuralSchema>, UnsupportedSchema> {
     let members = map.get("properties").and_then(Value::as_object).into_iter().flatten();
     members.map(|(name, schema)| Ok((name.into(), StructuralSchema::read(schema)?))).collect()
 }
 
-fn additional(said: Option<&Value>) -> Result<AdditionalProperties, String> {
+fn additional(said: Option<&Value>) -> Result<AdditionalProperties, UnsupportedSchema> {
     Ok(match said {
         Some(Value::Bool(may)) => AdditionalProperties::Any(*may),
         Some(schema) if schema.is_object() => {
@@ -119,7 +130,7 @@ fn additional(said: Option<&Value>) -> Result<AdditionalProperties, String> {
 }
 
 /// None where nothing is limited, as in most nodes.
-fn limits(map: &Map<String, Value>) -> Result<Option<Box<Limits>>, String> {
+fn limits(map: &Map<String, Value>) -> Result<Option<Box<Limits>>, UnsupportedSchema> {
     const LIMITING: [&str; 18] = [
         "format",
         "maximum",

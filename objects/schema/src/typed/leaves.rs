@@ -138,31 +138,35 @@ fn text(value: &Value) -> Result<&str, Mismatch> {
     value.as_str().ok_or_else(|| Mismatch::of(value, Some("string")))
 }
 
+fn reject(error: impl std::error::Error) -> Mismatch {
+    Mismatch::Whole(error.to_string())
+}
+
 fn time(value: &mut Value) -> WalkResult {
-    let time = Time::parse(text(value)?).and_then(readable).map_err(Mismatch::Whole)?;
+    let time = Time::parse(text(value)?).map_err(reject).and_then(readable)?;
     *value = if time == Time::ZERO { Value::Null } else { Value::String(time.to_seconds_text()) };
     Ok(())
 }
 
 fn micro_time(value: &mut Value) -> WalkResult {
-    let time = Time::parse_micros(text(value)?).and_then(readable).map_err(Mismatch::Whole)?;
+    let time = Time::parse_micros(text(value)?).map_err(reject).and_then(readable)?;
     *value = if time == Time::ZERO { Value::Null } else { Value::String(time.to_micros_text()) };
     Ok(())
 }
 
 /// Rejects a time that its zone offset moves out of the years 0 to 9999. It would be written in
 /// UTC with a year that no client can parse.
-fn readable(time: Time) -> Result<Time, String> {
+fn readable(time: Time) -> Result<Time, Mismatch> {
     const FIRST_SECOND: i64 = -62_167_219_200;
     const LAST_SECOND: i64 = 253_402_300_799;
     if (FIRST_SECOND..=LAST_SECOND).contains(&time.seconds) {
         return Ok(time);
     }
-    Err(format!("time {}: year outside of range [0,9999]", time.to_seconds_text()))
+    Err(Mismatch::Whole(format!("time {}: year outside of range [0,9999]", time.to_seconds_text())))
 }
 
 fn elapsed(value: &mut Value) -> WalkResult {
-    let nanos = duration::parse(text(value)?).map_err(Mismatch::Whole)?;
+    let nanos = duration::parse(text(value)?).map_err(reject)?;
     *value = Value::String(duration::print(nanos));
     Ok(())
 }

@@ -4,6 +4,7 @@ use jiff::Timestamp;
 use jiff::civil::{Date, DateTime};
 use jiff::tz::TimeZone;
 
+use super::ScheduleError;
 use super::field::{FieldRange, FieldSet};
 
 const MONTHS: [&str; 12] =
@@ -31,11 +32,10 @@ pub(super) struct Calendar {
 
 impl Calendar {
     /// Reads five fields. *Errors*: what is wrong with the first bad one, or their number.
-    pub(super) fn parse(line: &str) -> Result<Self, String> {
+    pub(super) fn parse(line: &str) -> Result<Self, ScheduleError> {
         let fields: Vec<&str> = line.split_whitespace().collect();
         let [minutes, hours, days, months, weekdays] = fields[..] else {
-            let (count, shown) = (fields.len(), fields.join(" "));
-            return Err(format!("expected exactly 5 fields, found {count}: [{shown}]"));
+            return Err(ScheduleError::FieldCount(fields.into_iter().map(str::to_owned).collect()));
         };
         Ok(Calendar {
             minutes: FIELDS[0].parse(minutes)?,

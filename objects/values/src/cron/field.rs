@@ -1,5 +1,7 @@
 //! One field of a cron line: a list of numbers, ranges and steps, as a set of numbers.
 
+use super::ScheduleError;
+
 /// What the numbers of a field may be, and names for them, the first being `min`.
 pub(super) struct FieldRange {
     pub(super) min: u64,
@@ -30,7 +32,7 @@ impl FieldSet {
 
 impl FieldRange {
     /// Reads a field. *Errors*: what is wrong with it.
-    pub(super) fn parse(&self, text: &str) -> Result<FieldSet, String> {
+    pub(super) fn parse(&self, text: &str) -> Result<FieldSet, ScheduleError> {
         let mut set = FieldSet::default();
         // Compat: commas with nothing between them are let through.
         for part in text.split(',').filter(|part| !part.is_empty()) {
@@ -42,7 +44,7 @@ impl FieldRange {
     }
 
     /// `*`, a number, a range, each with a step: `1-30/5`.
-    fn part(&self, expression: &str) -> Result<FieldSet, String> {
+    fn part(&self, expression: &str) -> Result<FieldSet, ScheduleError> {
         let parts: Vec<&str> = expression.split('/').collect();
         let ends: Vec<&str> = parts[0].split('-').collect();
         let is_any = matches!(ends[0], "*" | "?");
@@ -53,7 +55,7 @@ impl FieldRange {
             match ends.len() {
                 1 => (start, start),
                 2 => (start, self.number(ends[1])?),
-                _ => return Err(format!("too many hyphens: {expression}")),
+                _ => return Err(ScheduleError::TooManyHyphens(expression.to_owned())),
             }
         };
         let step = match parts.len() {
@@ -66,7 +68,7 @@ impl FieldRange {
                 }
                 step
             }
-            _ => return Err(format!("too many slashes: {expression}")),
+            _ => return Err(ScheduleError::TooManySlashes(expression.to_owned())),
         };
         self.check(start, end, step, expression)?;
         let step = usize::try_from(step).unwrap_or(usize::MAX);
@@ -74,27 +76,30 @@ impl FieldRange {
         Ok(FieldSet { bits, is_open: is_any && step == 1 })
     }
 
-    fn check(&self, start: u64, end: u64, step: u64, expression: &str) -> Result<(), String> {
-        let Self { min, max, .. } = self;
-        if start < *min {
-            return Err(format!(
-                "beginning of range ({start}) below minimum ({min}): {expression}"
-            ));
+    fn check(
+        &self,
+        start: u64,
+        end: u64,
+        step: u64,
+        expression: &str,
+    ) -> Result<(), ScheduleError> {
+        let (min, max, range) = (self.min, self.max, || expression.to_owned());
+        if start < min {
+            return Err(ScheduleError::BelowMinimum { start, min, range: range() });
         }
-        if end > *max {
-            return Err(format!("end of range ({end}) above maximum ({max}): {expression}"));
+        if end > max {
+            return Err(ScheduleError::AboveMaximum { end, max, range: range() });
         }
         if start > end {
-            let words = "beyond end of range";
-            return Err(format!("beginning of range ({start}) {words} ({end}): {expression}"));
+            return Err(ScheduleError::Reversed { start, end, range: range() });
         }
         if step == 0 {
-            return Err(format!("step of range should be a positive number: {expression}"));
+            return Err(ScheduleError::ZeroStep(range()));
         }
         Ok(())
     }
 
-    fn number(&self, text: &str) -> Result<u64, String> {
+    fn number(&self, text: &str) -> Result<u64, ScheduleError> {
         let lower = text.to_lowercase();
         match self.names.iter().position(|name| *name == lower) {
             Some(index) => Ok(self.min + index as u64),
@@ -103,18 +108,18 @@ impl FieldRange {
     }
 }
 
-fn integer(text: &str) -> Result<u64, String> {
+fn integer(text: &str) -> Result<u64, ScheduleError> {
     let digits = text.strip_prefix(['-', '+']).unwrap_or(text);
-    let why = if digits.is_empty() || !digits.bytes().all(|byte| byte.is_ascii_digit()) {
+    let reason = if digits.is_empty() || !digits.bytes().all(|byte| byte.is_ascii_digit()) {
         "invalid syntax"
     } else {
         match text.parse::<i64>() {
             Ok(number) if number < 0 => {
-                return Err(format!("negative number ({number}) not allowed: {text}"));
+                return Err(ScheduleError::Negative { number, text: text.to_owned() });
             }
             Ok(number) => return Ok(number.unsigned_abs()),
             Err(_) => "value out of range",
         }
     };
-    Err(format!("failed to parse int from {text}: strconv.Atoi: parsing {text:?}: {why}"))
+    Err(ScheduleError::Number { text: text.to_owned(), reason })
 }

@@ -102,7 +102,7 @@ fn what_is_wrong_with_a_line_is_said() {
         ("CRON_TZ=", no_space),
         ("TZ=Mars 0 0 * * *", "provided bad location Mars: unknown time zone Mars"),
     ] {
-        assert_eq!(Schedule::parse(line), Err(fault.to_owned()), "{line}");
+        assert_eq!(Schedule::parse(line).unwrap_err().to_string(), fault, "{line}");
     }
 }
 

@@ -269,7 +269,8 @@ fn type_text(row: &ServedResource) -> String {
 /// Compat: a merged object is converted and not decoded, so its errors differ from a body's.
 fn converted(row: &ServedResource, mut merged: Value) -> Result<Value, String> {
     if row.custom.is_none() {
-        schema::patch::restore_types(&row.schema, row.type_id, &mut merged)?;
+        schema::patch::restore_types(&row.schema, row.type_id, &mut merged)
+            .map_err(|error| error.to_string())?;
     }
     typed::normalize(&row.schema, row.type_id, merged).map_err(|error| error.message)
 }

@@ -98,7 +98,7 @@ impl Owners {
             if !is_known || !has_version || entry["fieldsType"] != "FieldsV1" {
                 return Err("an entry without its operation, version or type".to_owned());
             }
-            let fields = FieldSet::read(&entry["fieldsV1"])?;
+            let fields = FieldSet::read(&entry["fieldsV1"]).map_err(|error| error.to_string())?;
             Ok(Ownership { owner: owner(entry), fields, time: time(entry) })
         };
         let entries = list.as_array().into_iter().flatten().map(read);

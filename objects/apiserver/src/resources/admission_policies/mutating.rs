@@ -133,7 +133,8 @@ impl PolicyRound<'_> {
         let (Invocation { policy, row, params, .. }, target) = (invocation, mutation.target);
         let values = RequestValues { params, namespace: &self.namespace, ..view.values(objects) };
         let value = view.evaluator(values, &policy.variables, OBJECT_COST_MAX).evaluate(expression);
-        let value = patch_json(&value.map_err(|error| error.to_string())??)?;
+        let value = value.map_err(|error| error.to_string())?.map_err(|error| error.to_string())?;
+        let value = patch_json(&value).map_err(|error| error.to_string())?;
         if *purpose == Purpose::JsonPatch {
             let patched = patch::json_patch(target, row, &objects[0], &value)?;
             return Ok(self.registry.read_shown(target, row, patched)?);

@@ -73,7 +73,7 @@ fn violations<'a>(
     let mut violations = Vec::new();
     for (index, (rule, result)) in rules.iter().zip(results).enumerate() {
         violations.push(match (result, &messages) {
-            (Err(why), _) => PolicyViolation::error(index, why),
+            (Err(error), _) => PolicyViolation::error(index, error.to_string()),
             (_, Err(why)) => {
                 PolicyViolation::error(index, format!("failed messageExpression: {why}"))
             }
@@ -107,10 +107,11 @@ fn annotations<'a>(
     let mut evaluator = Evaluator::new(values, &policy.variables, OBJECT_COST_MAX);
     let mut annotations = Vec::new();
     for (key, expression) in &policy.annotations {
-        let text = evaluator.evaluate(expression)?.map(|value| {
-            let text = value.as_str().unwrap_or_default().trim();
-            text[..text.floor_char_boundary(ANNOTATION_BYTES_MAX)].to_owned()
-        });
+        let text =
+            evaluator.evaluate(expression)?.map_err(|error| error.to_string()).map(|value| {
+                let text = value.as_str().unwrap_or_default().trim();
+                text[..text.floor_char_boundary(ANNOTATION_BYTES_MAX)].to_owned()
+            });
         if text.as_deref() != Ok("") {
             annotations.push((format!("{}/{key}", policy.name), text));
         }

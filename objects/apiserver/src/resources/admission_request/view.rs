@@ -94,7 +94,7 @@ impl RequestView {
         for condition in conditions {
             match evaluator.evaluate(condition).map_err(|error| error.to_string())? {
                 Ok(value) => holds &= value.as_bool() != Some(false),
-                Err(why) => errors.push(why),
+                Err(error) => errors.push(error.to_string()),
             }
         }
         aggregated(errors).filter(|_| holds).map_or(Ok(holds), Err)

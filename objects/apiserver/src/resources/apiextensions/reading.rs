@@ -76,7 +76,8 @@ fn all_versions(
     digest.update(conversion.to_string());
     digest.update([u8::from(preserves_unknown_fields(definition))]);
     for version in items(definition, "spec.versions") {
-        let mut schema = StructuralSchema::read(&served_schema(definition, version))?;
+        let mut schema = StructuralSchema::read(&served_schema(definition, version))
+            .map_err(|error| error.to_string())?;
         if preserves_unknown_fields(definition) {
             schema.stop_pruning();
         } else if !has_schema(version) {

@@ -102,7 +102,7 @@ fn spec(spec: &At, old: Option<&At>, errors: &mut FieldErrors) {
 
 fn schedule_line(line: &At, zone: &At, old: Option<&At>, errors: &mut FieldErrors) {
     if let Err(fault) = Schedule::parse(line.text()) {
-        line.invalid(errors, fault);
+        line.invalid(errors, fault.to_string());
     }
     if !line.text().contains("TZ") {
         return;
@@ -139,7 +139,7 @@ fn time_zone(zone: &At, errors: &mut FieldErrors) {
         );
     }
     if let Err(fault) = values::zone::find(zone.text()) {
-        zone.invalid(errors, fault);
+        zone.invalid(errors, fault.to_string());
     }
 }
 

@@ -47,7 +47,10 @@ impl LogOptions {
             tail_lines: number("tailLines", 0, "greater than or equal to")?,
             limit_bytes: number("limitBytes", 1, "greater than")?,
             since_seconds: number("sinceSeconds", 1, "greater than")?,
-            since_time: since_time.map(Time::parse).transpose().map_err(Status::bad_request)?,
+            since_time: since_time
+                .map(Time::parse)
+                .transpose()
+                .map_err(|error| Status::bad_request(error.to_string()))?,
         };
         if options.since_seconds.is_some() && options.since_time.is_some() {
             let why = "at most one of `sinceTime` or `sinceSeconds` may be specified";

@@ -106,7 +106,8 @@ impl TryFrom<String> for ConfigDuration {
     type Error = String;
 
     fn try_from(text: String) -> Result<Self, String> {
-        let nanos = u64::try_from(values::duration::parse(&text)?);
+        let nanos =
+            u64::try_from(values::duration::parse(&text).map_err(|error| error.to_string())?);
         Ok(Self(Duration::from_nanos(nanos.map_err(|_| format!("{text} must not be negative"))?)))
     }
 }

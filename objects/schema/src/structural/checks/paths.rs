@@ -2,6 +2,26 @@
 
 use crate::structural::StructuralSchema;
 
+/// The reason why a path names no field. The messages are those of kube-apiserver.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+pub enum FieldPathError {
+    /// The path has brackets where only dots are allowed.
+    #[error("array notation is not allowed")]
+    Brackets,
+    /// This text follows a bracket in place of a quoted name.
+    #[error("expected single quoted string but got {0}")]
+    Unquoted(String),
+    /// This name does not follow a separator.
+    #[error("expected [ or . but got: {0}")]
+    MissingSeparator(String),
+    /// A name is empty.
+    #[error("unexpected end of JSON path")]
+    UnexpectedEnd,
+    /// The schema has no such field.
+    #[error("does not refer to a valid field")]
+    UnknownField,
+}
+
 impl StructuralSchema {
     /// The schema of the member that a path names, with the path's first part.
     ///
@@ -10,7 +30,7 @@ impl StructuralSchema {
         &self,
         path: &'a str,
         allows_brackets: bool,
-    ) -> Result<(&'a str, &Self), String> {
+    ) -> Result<(&'a str, &Self), FieldPathError> {
         let (mut schema, mut rest, mut first) = (self, path, None);
         while let Some(separator) = rest.chars().next() {
             let name = match separator {
@@ -20,11 +40,10 @@ impl StructuralSchema {
                     rest = &rest[end..];
                     name
                 }
-                '[' if !allows_brackets => return Err("array notation is not allowed".to_owned()),
+                '[' if !allows_brackets => return Err(FieldPathError::Brackets),
                 '[' => {
                     let Some(end) = rest.find("']").filter(|_| rest.starts_with("['")) else {
-                        let found = &rest[1..];
-                        return Err(format!("expected single quoted string but got {found}"));
+                        return Err(FieldPathError::Unquoted(rest[1..].to_owned()));
                     };
                     let name = rest.get(2..end).unwrap_or_default();
                     rest = &rest[end + 2..];
@@ -32,18 +51,18 @@ impl StructuralSchema {
                 }
                 _ => {
                     let end = rest.find(['.', '[', ']']).unwrap_or(rest.len());
-                    return Err(format!("expected [ or . but got: {}", &rest[..end]));
+                    return Err(FieldPathError::MissingSeparator(rest[..end].to_owned()));
                 }
             };
             if name.is_empty() {
-                return Err("unexpected end of JSON path".to_owned());
+                return Err(FieldPathError::UnexpectedEnd);
             }
             let found = if schema.properties.is_empty() {
                 schema.additional_properties()
             } else {
                 schema.properties.get(name)
             };
-            schema = found.ok_or("does not refer to a valid field")?;
+            schema = found.ok_or(FieldPathError::UnknownField)?;
             first.get_or_insert(name);
         }
         Ok((first.unwrap_or_default(), schema))
