@@ -6,8 +6,8 @@
 
 mod json;
 mod yaml;
+mod yaml_errors;
 mod yaml_scalar;
-mod yaml_words;
 
 use crate::Value;
 

@@ -10,7 +10,7 @@ mod merge;
 mod order;
 mod restore;
 mod strategic;
-mod strategic_words;
+mod strategic_errors;
 
 use crate::Value;
 use crate::decode::{self, Limits, type_name};

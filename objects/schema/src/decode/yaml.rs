@@ -14,8 +14,8 @@ use granit_parser::{Event, Options, Parser, ScalarStyle, StrInput, Tag};
 use serde_json::Map;
 use values::quote::quoted;
 
+use super::yaml_errors;
 use super::yaml_scalar::{self, ScalarKind};
-use super::yaml_words;
 use super::{DecodeError, DecodedDocument, Limits, too_many_objects};
 use crate::Value;
 use crate::size::memory_bytes;
@@ -137,7 +137,7 @@ impl Loader<'_> {
             let (event, span) = match self.parser.next_event() {
                 None => return Ok((Event::StreamEnd, 0)),
                 Some(Ok(found)) => found,
-                Some(Err(error)) => return Err(failure(yaml_words::of(&error, self.text))),
+                Some(Err(error)) => return Err(failure(yaml_errors::of(&error, self.text))),
             };
             let line = span.start.line();
             let event = match event {
@@ -204,7 +204,7 @@ impl Loader<'_> {
     ) -> Result<Value, DecodeError> {
         let depth_max = self.limits.depth_max;
         if self.depth >= depth_max {
-            return Err(failure(yaml_words::too_deep(line, depth_max)));
+            return Err(failure(yaml_errors::too_deep(line, depth_max)));
         }
         self.depth += 1;
         let value = load(self)?;
@@ -260,7 +260,7 @@ impl Loader<'_> {
         };
         let Anchor { nodes, objects, text_bytes, depth, .. } = *anchor;
         if self.depth + depth > self.limits.depth_max {
-            return Err(failure(yaml_words::too_deep(1, self.limits.depth_max)));
+            return Err(failure(yaml_errors::too_deep(1, self.limits.depth_max)));
         }
         self.alias_nodes += nodes;
         self.count(nodes, text_bytes)?;

@@ -6,7 +6,7 @@
 //! follows.
 
 use super::go_text::go_kind;
-use super::strategic_words::kind_name;
+use super::strategic_errors::kind_name;
 use crate::Value;
 use crate::types::{Schema, Shape, TypeId};
 

@@ -12,7 +12,7 @@ use serde_json::Map;
 
 use super::go_text::go_type;
 use super::order::{ElementIdentity, ordered};
-use super::strategic_words::{
+use super::strategic_errors::{
     bad_directive, expected, kind_name, no_field, no_merge_key, unknown_field,
 };
 use super::{PatchError, go_text, restore};
