@@ -4,8 +4,9 @@
 //! suite checks: a suite is a command that ends with a line `suite <name>: <p> passed, <f> failed`.
 #![expect(clippy::print_stdout, reason = "a program for terminals: what it says, it prints")]
 
-mod documents;
+mod examples;
 mod facts;
+mod machine;
 mod planted;
 mod stages;
 mod tidy;
@@ -50,7 +51,7 @@ fn main() -> ExitCode {
         Some("generate") => stages::generate(&root),
         Some("facts") => facts::run(&root),
         Some("wrap") => stages::wrap(&root, rest),
-        Some("readme") => documents::commands::run(&root, rest),
+        Some("readme") => examples::run(&root, rest),
         Some("sim") => stages::sim(&root, rest),
         Some("planted") => stages::planted(&root, rest),
         Some("jepsen") => stages::jepsen(&root, rest),

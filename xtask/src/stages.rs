@@ -7,7 +7,6 @@ mod cargo_tests;
 mod checks;
 mod count;
 mod lanes;
-pub(crate) mod machine;
 mod needs;
 mod progress;
 mod report;
@@ -214,7 +213,7 @@ pub(crate) fn generate(root: &Path) -> Result<bool> {
             println!("wrote {page}");
         }
     }
-    for page in crate::documents::write(root)? {
+    for page in crate::tidy::documents::write(root)? {
         println!("wrote {page}");
     }
     Ok(true)

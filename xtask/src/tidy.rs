@@ -7,8 +7,11 @@
 mod bans;
 mod code;
 pub(crate) mod crates;
-pub(crate) mod dependencies;
+mod cycles;
+mod dependencies;
+pub(crate) mod documents;
 mod kinds;
+mod proofs;
 mod skips;
 mod text;
 mod type_names;
@@ -140,7 +143,7 @@ pub(crate) fn run(root: &Path) -> Result<bool> {
 pub(crate) fn check(root: &Path) -> Result<Findings> {
     let mut findings = check_files(root)?;
     dependencies::check(root, &mut findings)?;
-    crate::documents::check(root, &mut findings)?;
+    documents::check(root, &mut findings)?;
     findings.violations.sort();
     Ok(findings)
 }

@@ -10,8 +10,8 @@ use std::process::{Child, Stdio};
 use anyhow::{Context, Result, bail};
 
 use super::Tier;
-use super::machine::FEATURES;
 use super::run::{command_for, printed};
+use crate::machine::FEATURES;
 
 /// The exit status of `build/fetch.sh` when the machine lacks a toolchain or a right.
 const TOOLCHAIN_MISSING: i32 = 3;

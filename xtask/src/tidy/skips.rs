@@ -11,7 +11,7 @@ use syn::spanned::Spanned;
 use syn::visit::{self, Visit};
 
 use super::{Findings, Rule};
-use crate::stages::machine::FEATURES;
+use crate::machine::FEATURES;
 
 const FETCH: &str = "build/fetch.sh";
 const ADVICE: &str = "mark the test `#[ignore = \"needs …\"]`, and let it fail without that";

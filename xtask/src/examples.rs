@@ -15,8 +15,10 @@
 //!
 //! `<!-- run: unseen COMMAND -->` is a block that readers do not see, and `<!-- run: stop -->`
 //! stops the newest background block. A page that has the line `<!-- run: sandbox -->` starts
-//! containers: [`super::sandbox`] says how it runs. A page that has [`KUBERNETES_MARK`] runs only
+//! containers: [`sandbox`] says how it runs. A page that has [`KUBERNETES_MARK`] runs only
 //! where the real control plane is built.
+
+mod sandbox;
 
 use std::io::{BufRead, BufReader, Read};
 use std::os::unix::process::CommandExt;
@@ -28,8 +30,6 @@ use std::sync::mpsc::{RecvTimeoutError, channel};
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, bail, ensure};
-
-use super::sandbox;
 
 /// How long a block may take, and a background one until it says its text.
 const BLOCK_TIME_MAX: Duration = Duration::from_secs(120);
@@ -69,7 +69,7 @@ struct Block {
 pub(crate) fn run(root: &Path, words: &[String]) -> Result<bool> {
     let (flags, words): (Vec<&str>, Vec<&str>) =
         words.iter().map(String::as_str).partition(|word| word.starts_with("--"));
-    let mut pages = super::pages(root)?;
+    let mut pages = crate::tidy::documents::pages(root)?;
     pages.retain(|(path, _)| words.is_empty() || words.iter().any(|word| path.contains(word)));
     let (with_containers, mut plain): (Vec<_>, Vec<_>) =
         pages.into_iter().partition(|(_, text)| text.lines().any(|line| line == sandbox::MARK));

@@ -4,15 +4,11 @@
 //! A generated part stands between `<!-- generated: name -->` and `<!-- end generated -->`; `cargo
 //! xtask fix` writes it again and tidy only compares.
 
-pub(crate) mod commands;
-mod proofs;
-mod sandbox;
-
 use std::path::{Component, Path, PathBuf};
 
 use anyhow::{Context, Result};
 
-use crate::tidy::{Findings, Rule, dependencies, sources};
+use super::{Findings, Rule, dependencies, proofs, sources};
 
 const BEGIN: &str = "<!-- generated: ";
 const END: &str = "<!-- end generated -->";
