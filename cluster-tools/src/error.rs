@@ -84,7 +84,7 @@ impl ToolError {
 fn transport(status: &tonic::Status) -> Option<String> {
     let source = std::error::Error::source(status)?;
     let is_ours = source.is::<tonic::transport::Error>() || status.message() == "transport error";
-    is_ours.then(|| crate::wire::innermost(source))
+    is_ours.then(|| innermost(source))
 }
 
 /// The transport's error if the call failed there, or else the server's message.
@@ -93,6 +93,15 @@ fn said(status: &tonic::Status) -> String {
         "" => status.code().description().to_owned(),
         message => message.to_owned(),
     })
+}
+
+/// The last cause in the chain: `Connection refused` rather than `transport error`.
+pub(crate) fn innermost(error: &dyn std::error::Error) -> String {
+    let mut cause = error;
+    while let Some(source) = cause.source() {
+        cause = source;
+    }
+    cause.to_string()
 }
 
 #[cfg(test)]

@@ -20,6 +20,8 @@ use hyper_util::rt::TokioIo;
 use services::gathered::GatheredWrites;
 use tonic::transport::{Channel, Endpoint, Uri};
 
+use crate::error::innermost;
+
 pub(crate) use credentials::{Credentials, Login, is_stale};
 pub(crate) use http_get::get;
 pub(crate) use sending::{Wire, is_broken};
@@ -116,11 +118,3 @@ impl DialOptions {
     }
 }
 
-/// The last cause in the chain: `Connection refused` rather than `transport error`.
-pub(crate) fn innermost(error: &dyn std::error::Error) -> String {
-    let mut cause = error;
-    while let Some(source) = cause.source() {
-        cause = source;
-    }
-    cause.to_string()
-}

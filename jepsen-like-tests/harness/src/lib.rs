@@ -18,7 +18,7 @@ pub mod digest;
 pub mod drills;
 pub mod etcdctl;
 mod faults;
-pub mod gateway;
+mod http_client;
 pub mod metrics;
 pub mod process;
 pub mod rounds;

@@ -7,10 +7,11 @@ use std::process::ExitCode;
 
 use anyhow::Result;
 use clap::{Parser, Subcommand};
+use engram_harness::diff::{self, gateway};
 use engram_harness::process::{self, Member, Programs, ServerKind};
 use engram_harness::{
-    auth, bad_input, bench, check, clients, ctl, diff, drills, etcdctl, gateway, metrics, rounds,
-    silent, snapshots,
+    auth, bad_input, bench, check, clients, ctl, drills, etcdctl, metrics, rounds, silent,
+    snapshots,
 };
 use programs::finish;
 

@@ -16,8 +16,8 @@ use engram_kubernetes_harness::diff::{self, bad_input, report::DiffReport};
 use engram_kubernetes_harness::process::{self, Programs};
 use engram_kubernetes_harness::sides::{Api, Side, Store, WITH_WEBHOOKS};
 use engram_kubernetes_harness::{
-    bench, control_plane, cost, door, ecosystem, encrypted, extremes, job_handover, kubectl, page,
-    record, swap, walk,
+    bench, control_plane, cost, ecosystem, encrypted, extremes, front_end, job_handover, kubectl,
+    page, record, swap, walk,
 };
 use programs::finish;
 
@@ -285,7 +285,7 @@ async fn run(suite: Suite) -> Result<()> {
             let held = Conversation::with_webhooks(&theirs.client, &ours.client).await?;
             converse(held, &ours, &scenarios, &format!("diff {again}"), is_whole, &against).await
         }
-        Suite::Door { seed } => door::run(&programs, seed).await,
+        Suite::Door { seed } => front_end::run(&programs, seed).await,
         Suite::Kubectl { only, controllers, against } => {
             transcribe(&programs, only.as_deref(), controllers, &against).await
         }

@@ -26,7 +26,7 @@ use tokio::net::TcpListener;
 use tokio::task::JoinHandle;
 use tokio_rustls::TlsAcceptor;
 
-use crate::diff::widgets;
+use crate::widget_conversion;
 
 /// What a webhook answers.
 #[derive(Debug, Clone, PartialEq)]
@@ -154,7 +154,8 @@ async fn answer(
         state.questions.push((target, review.clone()));
         state.replies.get(&path).cloned()
     };
-    let converted = |edits| Some(Reply::Response(widgets::convert(&review["request"], &edits)));
+    let converted =
+        |edits| Some(Reply::Response(widget_conversion::convert(&review["request"], &edits)));
     let reply = match (review["kind"] == "ConversionReview", reply) {
         (true, None) => converted(Value::Null),
         (true, Some(Reply::Response(edits))) => converted(edits),

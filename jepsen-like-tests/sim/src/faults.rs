@@ -14,52 +14,8 @@ use tokio::time::Instant;
 use crate::clock;
 use crate::cluster::SimCluster;
 use crate::network::LinkConditions;
-use crate::plan::SimPlan;
+use crate::plan::{Fault, SimPlan};
 use crate::random::Dice;
-
-/// A kind of fault.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Fault {
-    /// What one member says to another does not arrive.
-    OneWay,
-    /// Two members do not hear each other.
-    TwoWay,
-    /// A member is cut off from all others.
-    Isolated,
-    /// Messages take long, get lost and come twice.
-    Storm,
-    /// A member loses power.
-    Crash,
-    /// All members lose power.
-    CrashAll,
-    /// A member is stopped cleanly and started again.
-    Restart,
-    /// The leader is asked to hand its office over.
-    Transfer,
-    /// A member's disk fails; it must stop by itself, and comes back on what was synced.
-    DiskError,
-    /// The disk of a member's log turns slow, and may fail before it is well again.
-    SlowDisk,
-    /// Some or all members cannot call a member, or it cannot call them. Calls the other way work.
-    Firewall,
-    /// A member is unfit to lead for a while.
-    Unfit,
-}
-
-impl Fault {
-    /// Those that most runs have; the others are drawn apart.
-    pub(crate) const USUAL: [Fault; 9] = [
-        Fault::OneWay,
-        Fault::TwoWay,
-        Fault::Isolated,
-        Fault::Storm,
-        Fault::Crash,
-        Fault::CrashAll,
-        Fault::Restart,
-        Fault::Transfer,
-        Fault::DiskError,
-    ];
-}
 
 /// Who makes the faults.
 pub(crate) struct Nemesis {

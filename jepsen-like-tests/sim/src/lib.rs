@@ -57,7 +57,6 @@ mod trace;
 mod trial;
 mod verdict;
 mod watchers;
-mod wire;
 mod world;
 
 pub use canary::Canary;

@@ -7,6 +7,8 @@
 //!
 //! Must not know: what calls mean, beyond whose office a replication is made in.
 
+mod wire;
+
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -21,12 +23,12 @@ use proto::peer::ask_leader_response::Response as Answered;
 use raft::{Lane, PeerAddress, PeerError, PeerHandler, Transport};
 use tokio::sync::Notify;
 
+use self::wire::Link;
 use crate::canary::Canary;
 use crate::clock;
 use crate::observer::Observer;
 use crate::random::Dice;
 use crate::trace::fnv;
-use crate::wire::Link;
 use crate::world::SimWorld;
 
 /// How long the real transport tries to connect.

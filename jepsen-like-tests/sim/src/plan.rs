@@ -9,11 +9,9 @@ use raft::Retention;
 use raft::log::LogLimits;
 use watch::Limits;
 
-use crate::faults::Fault;
 use crate::network::LinkConditions;
 use crate::partitions::Partition;
 use crate::random::Dice;
-use crate::trial::Trial;
 
 /// See the module's page.
 #[derive(Clone, Debug)]
@@ -175,6 +173,63 @@ impl SimPlan {
         self.faults.extend(faults.into_iter().filter(|_| dice.chance(400)));
         Self { partition: *dice.pick(&Partition::ALL), ..self }
     }
+}
+
+/// A kind of fault.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Fault {
+    /// What one member says to another does not arrive.
+    OneWay,
+    /// Two members do not hear each other.
+    TwoWay,
+    /// A member is cut off from all others.
+    Isolated,
+    /// Messages take long, get lost and come twice.
+    Storm,
+    /// A member loses power.
+    Crash,
+    /// All members lose power.
+    CrashAll,
+    /// A member is stopped cleanly and started again.
+    Restart,
+    /// The leader is asked to hand its office over.
+    Transfer,
+    /// A member's disk fails; it must stop by itself, and comes back on what was synced.
+    DiskError,
+    /// The disk of a member's log turns slow, and may fail before it is well again.
+    SlowDisk,
+    /// Some or all members cannot call a member, or it cannot call them. Calls the other way work.
+    Firewall,
+    /// A member is unfit to lead for a while.
+    Unfit,
+}
+
+impl Fault {
+    /// Those that most runs have; the others are drawn apart.
+    pub(crate) const USUAL: [Fault; 9] = [
+        Fault::OneWay,
+        Fault::TwoWay,
+        Fault::Isolated,
+        Fault::Storm,
+        Fault::Crash,
+        Fault::CrashAll,
+        Fault::Restart,
+        Fault::Transfer,
+        Fault::DiskError,
+    ];
+}
+
+/// See the module's page.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Trial {
+    /// Nothing happens.
+    Rest,
+    /// A follower is cut off for a while, and returns.
+    FollowerReturns,
+    /// The log disks of all followers are slow while clients write.
+    SlowFollowers,
+    /// One member applies another value than the others.
+    CorruptMember,
 }
 
 fn weather(dice: &mut Dice) -> LinkConditions {

@@ -8,22 +8,16 @@ use std::time::Duration;
 
 use tokio::runtime::{Builder, RngSeed};
 
-use crate::administrator;
 use crate::canary::Canary;
 use crate::clients::SimLoad;
 use crate::cluster::SimCluster;
 use crate::faults::Nemesis;
 use crate::holders::Holders;
-use crate::operator;
-use crate::panics;
-use crate::partitions;
-use crate::plan::SimPlan;
-use crate::space_alarms;
+use crate::plan::{SimPlan, Trial};
 use crate::trace::Trace;
-use crate::trial::{self, Trial};
-use crate::verdict;
 use crate::watchers::Watchers;
 use crate::world::SimWorld;
+use crate::{administrator, operator, panics, partitions, space_alarms, trial, verdict};
 
 /// What a run is to be.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -15,23 +15,10 @@ use proto::log::command::Request;
 use proto::status::EtcdError;
 use tokio::time::Instant;
 
-use crate::clock;
 use crate::cluster::SimCluster;
-use crate::requests;
+use crate::plan::Trial;
 use crate::verdict::{LIVE_WITHIN, are_alike, eventually, write_through};
-
-/// See the module's page.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Trial {
-    /// Nothing happens.
-    Rest,
-    /// A follower is cut off for a while, and returns.
-    FollowerReturns,
-    /// The log disks of all followers are slow while clients write.
-    SlowFollowers,
-    /// One member applies another value than the others.
-    CorruptMember,
-}
+use crate::{clock, requests};
 
 /// How long a calm cluster is watched.
 const CALM: Duration = Duration::from_secs(8);

@@ -19,7 +19,7 @@ use services::etcdserverpb::lease_client::LeaseClient;
 use services::etcdserverpb::maintenance_client::MaintenanceClient;
 
 use super::{BadInputOutcome, guard};
-use crate::gateway::http::ask;
+use crate::http_client::ask;
 use crate::process::{Member, POLL, Programs, ServerKind, cluster, dial};
 
 /// Name, and the second of Unix time at which a member starts: the last two are passed while it

@@ -21,7 +21,7 @@ use services::etcdserverpb::kv_client::KvClient;
 use services::etcdserverpb::maintenance_client::MaintenanceClient;
 
 use super::{BadInputOutcome, guard};
-use crate::faults::build_library;
+use crate::process::machine::build_library;
 use crate::process::{Member, POLL, Programs, ServerKind, cluster, dial};
 
 /// Before the disk fails.

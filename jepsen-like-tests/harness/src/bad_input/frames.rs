@@ -17,8 +17,8 @@ use hyper::body::Frame;
 use hyper_util::rt::{TokioExecutor, TokioIo};
 
 use super::{BadInputOutcome, guard};
-use crate::gateway::frames::decoded;
-use crate::gateway::http::address;
+use crate::diff::gateway::frames::decoded;
+use crate::http_client::address;
 use crate::process::Member;
 
 /// What one case may cost: less than any of the bombs.

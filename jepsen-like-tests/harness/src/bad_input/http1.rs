@@ -11,7 +11,7 @@ use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::TcpStream;
 
 use super::{BadInputOutcome, guard};
-use crate::gateway::http::address;
+use crate::http_client::address;
 use crate::process::Member;
 
 const ANSWER_WITHIN: Duration = Duration::from_secs(5);

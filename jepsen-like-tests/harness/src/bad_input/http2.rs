@@ -9,7 +9,7 @@ use anyhow::{Context as _, Result, anyhow};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::TcpStream;
 
-use crate::gateway::http::address;
+use crate::http_client::address;
 
 /// Kinds of frames. *Source*: RFC 9113, section 6.
 pub(super) mod kind {

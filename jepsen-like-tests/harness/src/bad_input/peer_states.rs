@@ -18,8 +18,8 @@ use proto::peer::{self, snapshot_chunk::Part};
 
 use super::peers::{Stranger, put, term};
 use super::{BadInputOutcome, fresh, guard};
-use crate::gateway::frames::decoded;
-use crate::gateway::http::address;
+use crate::diff::gateway::frames::decoded;
+use crate::http_client::address;
 use crate::process::{Member, POLL, Programs, ServerKind};
 
 /// What a case may cost.

@@ -6,7 +6,7 @@ use super::rows::BadInputCheck::{Case, Suite, Test};
 use super::rows::{BadInputRow, row};
 
 const GATEWAY: &str = "server/tests/services/gateway.rs";
-const GATEWAY_ROWS: &str = "jepsen-like-tests/harness/src/gateway/rows.rs";
+const GATEWAY_ROWS: &str = "jepsen-like-tests/harness/src/diff/gateway/rows.rs";
 const SCANNED: &str = "server/src/api/http/gateway/scan.rs";
 const OBJECTS: &str = "jepsen-like-tests/kubernetes/src/diff/bad_input.txt";
 const OBJECTS_IN_CODE: &str = "jepsen-like-tests/kubernetes/src/diff/bad_input.rs";

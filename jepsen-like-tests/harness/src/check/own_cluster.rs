@@ -17,7 +17,7 @@ use super::peer_lines::{Cut, PeerLines};
 use super::site::Site;
 use crate::access::ClientAccess;
 use crate::faults::{FaultOutcome, MachineFault, can_shift_clock};
-use crate::gateway::http;
+use crate::http_client;
 use crate::process::{Member, POLL, free_ports};
 use crate::rounds::RECOVERY_DEADLINE;
 use crate::rounds::client::RoundLoad;
@@ -220,7 +220,7 @@ impl OwnCluster {
     pub(super) async fn snapshots_sent(&self) -> Result<u64> {
         let mut sent = 0.0;
         for site in &self.sites {
-            let page = http::ask(site.access.url(), "GET", "/metrics", "", &[]).await?.body;
+            let page = http_client::ask(site.access.url(), "GET", "/metrics", "", &[]).await?.body;
             let values = page.lines().filter(|line| line.starts_with(SNAPSHOTS_SENT));
             let values = values.filter_map(|line| line.rsplit_once(' ')?.1.parse::<f64>().ok());
             sent += values.sum::<f64>();

@@ -13,6 +13,7 @@
 pub(crate) mod call;
 pub mod cells;
 mod conversation;
+pub mod gateway;
 pub mod generate;
 pub mod mask;
 pub(crate) mod masked;

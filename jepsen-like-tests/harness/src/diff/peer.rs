@@ -25,7 +25,7 @@ use super::send::{DecodedAnswer, Letter, Reply, To};
 use super::streams::{DiffStream, StreamSource};
 use super::talk::Turn;
 use super::who::{CallerKind, FORGED_TOKEN, KEEPER, password};
-use crate::gateway::spell::Speller;
+use crate::diff::gateway::spell::Speller;
 use crate::process;
 
 /// How long members may take to agree on a leader that was chosen.

@@ -17,8 +17,8 @@ use super::mask::{NO_RESPONSE, error_text};
 use super::masked;
 use super::names::Names;
 use super::raw::{self, WantedMessages};
-use crate::gateway::compare::head;
-use crate::gateway::http::{self, OpenResponse};
+use crate::diff::gateway::compare::head;
+use crate::http_client::{self, OpenResponse};
 use crate::process;
 
 /// Where a call goes to.
@@ -42,7 +42,7 @@ pub(super) struct Letter {
 #[derive(Debug, Clone)]
 pub(super) enum Reply {
     Grpc(Result<Vec<Bytes>, Status>),
-    Json(http::GatewayAnswer),
+    Json(http_client::GatewayAnswer),
     /// The first line of a stream, if the server sent one before it closed the stream.
     Line(Option<String>),
     /// No answer of HTTP.
@@ -78,7 +78,7 @@ impl Letter {
                 Err(error) => Reply::Broken(format!("{error:#}")),
             };
         }
-        match http::ask(&url, "POST", path, &headers, body.as_bytes()).await {
+        match http_client::ask(&url, "POST", path, &headers, body.as_bytes()).await {
             Ok(answer) => Reply::Json(answer),
             Err(error) => Reply::Broken(format!("{error:#}")),
         }
@@ -139,7 +139,7 @@ impl DecodedAnswer {
     }
 
     /// The answer of the gateway to a call that is no stream, or to one that has ended.
-    fn json(call: &DiffCall, answer: &http::GatewayAnswer, names: &Names) -> Result<Self> {
+    fn json(call: &DiffCall, answer: &http_client::GatewayAnswer, names: &Names) -> Result<Self> {
         let is_stream = wanted(call.rpc) != WantedMessages::One;
         if is_stream && answer.code == 200 && call.rpc.ends_with("/Snapshot") {
             let lines: Vec<_> = answer.body.lines().map(|line| of_line(call, line)).collect();

@@ -22,7 +22,7 @@ use tonic::transport::Channel;
 use tonic::{Request, Status};
 
 use super::call::{self, DiffCall};
-use crate::gateway::streams as websocket;
+use crate::diff::gateway::streams as websocket;
 use crate::process::POLL;
 
 /// How long a stream may take to become quiet.

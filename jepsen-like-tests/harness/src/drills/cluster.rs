@@ -15,10 +15,9 @@ use tonic::transport::Channel;
 use tonic::{Code, Status};
 
 use crate::check::peer_lines::PeerLines;
-use crate::gateway::http;
-use crate::pause;
 use crate::process::{self, Member, POLL, ServerKind};
 use crate::rounds::RECOVERY_DEADLINE;
+use crate::{http_client, pause};
 
 /// Log that is kept for a member that lags, in entries: few, so that a snapshot is soon needed.
 const KEPT_ENTRIES: u32 = 50;
@@ -365,7 +364,7 @@ impl MemberSite {
 
 /// Returns a value from the `/metrics` of the member at `url`.
 pub(super) async fn gauge(url: &str, name: &str) -> Result<u64> {
-    let page = http::ask(url, "GET", "/metrics", "", &[]).await?.body;
+    let page = http_client::ask(url, "GET", "/metrics", "", &[]).await?.body;
     let value = page.lines().find_map(|line| line.strip_prefix(name)?.strip_prefix(' '));
     Ok(value.with_context(|| format!("{url} has no metric {name}"))?.parse()?)
 }

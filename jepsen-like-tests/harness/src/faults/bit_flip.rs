@@ -18,8 +18,9 @@ use rand_chacha::ChaCha8Rng;
 use services::etcdserverpb::kv_client::KvClient;
 use services::etcdserverpb::maintenance_client::MaintenanceClient;
 
-use super::{list_files, replace_member};
+use super::replace_member;
 use crate::pause::{self, pause};
+use crate::process::machine::list_files;
 use crate::process::{self, Member, POLL};
 use crate::rounds::client::{RoundLoad, random_text};
 use crate::rounds::{RECOVERY_DEADLINE, writes_again};

@@ -8,8 +8,6 @@
 
 mod bit_flip;
 mod clock_jump;
-mod disk;
-mod machine;
 mod replace;
 
 use std::time::{Duration, Instant};
@@ -18,8 +16,6 @@ use anyhow::Result;
 use rand::Rng as _;
 use rand_chacha::ChaCha8Rng;
 
-pub(crate) use disk::{Disk, run_command};
-pub(crate) use machine::{Machine, build_library, list_files};
 pub(crate) use replace::replace_member;
 
 use crate::pause::pause;

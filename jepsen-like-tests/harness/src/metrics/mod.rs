@@ -13,7 +13,7 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Result, bail};
 
-use crate::gateway::http::{self, OpenResponse};
+use crate::http_client::{self, OpenResponse};
 use crate::process::{self, Member, POLL, Programs, ServerKind};
 use expressions::{ALERTS, Calm, PANELS, filled};
 use prometheus::{Prometheus, Sample};
@@ -87,7 +87,7 @@ async fn load(urls: &[String]) -> Result<Vec<OpenResponse>> {
 async fn put(url: &str) -> Result<()> {
     let body = br#"{"key":"bG9hZA==","value":"bG9hZA=="}"#;
     for _ in 0..5 {
-        http::ask(url, "POST", "/v3/kv/put", "", body).await?;
+        http_client::ask(url, "POST", "/v3/kv/put", "", body).await?;
     }
     Ok(())
 }

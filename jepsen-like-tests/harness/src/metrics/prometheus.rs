@@ -10,7 +10,7 @@ use anyhow::{Context, Result, bail};
 use programs::{Process, free_ports};
 use serde_json::Value;
 
-use crate::gateway::http;
+use crate::http_client;
 use crate::process::POLL;
 
 const READY_DEADLINE: Duration = Duration::from_secs(30);
@@ -61,7 +61,8 @@ impl Prometheus {
     pub(super) async fn query(&self, expression: &str) -> Result<Vec<Sample>> {
         let form = format!("query={}", escaped(expression));
         let kind = "Content-Type: application/x-www-form-urlencoded\r\n";
-        let answer = http::ask(&self.url, "POST", "/api/v1/query", kind, form.as_bytes()).await?;
+        let answer =
+            http_client::ask(&self.url, "POST", "/api/v1/query", kind, form.as_bytes()).await?;
         let answer: Value = serde_json::from_str(&answer.body).context("no JSON")?;
         if answer["status"] != "success" {
             bail!("{expression}: {answer}");
@@ -78,7 +79,7 @@ fn sample(sample: &Value) -> Sample {
 
 fn configured(members: &[String]) -> String {
     let targets: Vec<String> =
-        members.iter().map(|url| format!("'{}'", http::address(url))).collect();
+        members.iter().map(|url| format!("'{}'", http_client::address(url))).collect();
     format!(
         "global: {{scrape_interval: 1s, scrape_timeout: 1s}}\n\
          scrape_configs:\n- job_name: test-etcd\n  static_configs:\n  - targets: [{}]\n    \

@@ -17,7 +17,7 @@ use tokio_stream::StreamExt as _;
 use tonic::transport::Channel;
 
 use super::{DEADLINE, MetricsOutcome};
-use crate::gateway::http;
+use crate::http_client;
 use crate::process::{self, Member, POLL, Programs, ServerKind};
 
 /// Series that must move exactly as in etcd, summed over their labels.
@@ -157,7 +157,8 @@ impl Target {
 
     /// Returns each series' sum over its labels.
     async fn scrape(&self) -> Result<Totals> {
-        let page = http::ask(self.member.client_url(), "GET", "/metrics", "", b"").await?.body;
+        let page =
+            http_client::ask(self.member.client_url(), "GET", "/metrics", "", b"").await?.body;
         let mut totals = Totals::new();
         for line in page.lines().filter(|line| !line.starts_with('#')) {
             let Some((series, value)) = line.rsplit_once(' ') else { continue };

@@ -8,11 +8,10 @@ use rand_chacha::ChaCha8Rng;
 use serde_json::{Value, json};
 
 use super::steps::{APPLY, MERGE, Scenario, version_of};
+use crate::widget_conversion::VERSIONS;
 
 const DEFINITIONS: &str = "/apis/apiextensions.k8s.io/v1/customresourcedefinitions";
 const DEFINITION: &str = "/apis/apiextensions.k8s.io/v1/customresourcedefinitions/widgets.w.test";
-/// The versions, each with its name for the replicas. The first is stored.
-const VERSIONS: [(&str, &str); 2] = [("v1", "size"), ("v2", "count")];
 /// Random requests about one object.
 const REQUESTS: usize = 20;
 
@@ -71,31 +70,6 @@ fn version((name, replicas): (&str, &str)) -> Value {
             "status": {"type": "object", "properties": {"ready": number}},
         }}},
     })
-}
-
-/// The response to the request of a ConversionReview. `edits` has values by paths with dots, which
-/// are then written into it; `object` stands for the first converted object.
-pub(crate) fn convert(request: &Value, edits: &Value) -> Value {
-    let wanted = request["desiredAPIVersion"].as_str().unwrap_or_default();
-    let [(first, one), (_, other)] = VERSIONS;
-    let (from, to) = if wanted.ends_with(first) { (other, one) } else { (one, other) };
-    let mut objects = request["objects"].as_array().cloned().unwrap_or_default();
-    for object in &mut objects {
-        object["apiVersion"] = wanted.into();
-        let spec = object.get_mut("spec").and_then(Value::as_object_mut);
-        if let Some(replicas) = spec.and_then(|spec| spec.remove(from)) {
-            object["spec"][to] = replicas;
-        }
-    }
-    let mut response = json!({"result": {"status": "Success"}, "convertedObjects": objects});
-    for (path, value) in edits.as_object().into_iter().flatten() {
-        let place = path.split('.').fold(&mut response, |place, name| match name {
-            "object" => &mut place["convertedObjects"][0],
-            _ => &mut place[name],
-        });
-        place.clone_from(value);
-    }
-    response
 }
 
 /// A scenario of so many random requests.

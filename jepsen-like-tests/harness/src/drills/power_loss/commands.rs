@@ -9,7 +9,8 @@ use std::path::Path;
 
 use anyhow::{Context as _, Result, ensure};
 
-use crate::faults::{Disk, list_files, run_command};
+use crate::process::disk::{Disk, run_command};
+use crate::process::machine::list_files;
 use crate::process::{self, Programs, ServerKind};
 
 /// RocksDB's diagnostic log, which it never syncs.

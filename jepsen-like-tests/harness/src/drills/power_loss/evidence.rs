@@ -9,7 +9,7 @@ use std::os::unix::fs::PermissionsExt as _;
 use std::path::{Path, PathBuf};
 
 use super::activity::Activity;
-use crate::faults::list_files;
+use crate::process::machine::list_files;
 use crate::process::{Member, ServerKind};
 
 /// Returns a description of the files that show the activity, or `None` if there are none.

@@ -5,7 +5,7 @@
 use anyhow::{Context, Result};
 use serde_json::Value;
 
-use super::http::{GatewayAnswer, ask};
+use crate::http_client::{GatewayAnswer, ask};
 
 const OWN_VERSION: &str = "`engram` in the response to `/version`";
 const MISDIRECTED: &str = "the text of 421 Misdirected Request";
@@ -150,7 +150,7 @@ mod tests {
 
     #[test]
     fn the_page_of_differences_lists_what_is_left_out() {
-        let page = include_str!("../../../../docs/testing/etcd.md");
+        let page = include_str!("../../../../../docs/testing/etcd.md");
         for (what, why) in LEFT_OUT {
             assert!(page.contains(&format!("| {what} | {why} |")), "the page lacks {what}");
         }

@@ -9,8 +9,8 @@ use http_body_util::{BodyExt as _, Full};
 use hyper::Request;
 use hyper_util::rt::{TokioExecutor, TokioIo};
 
-use super::http::address;
 use super::{GatewayOutcome, UrlPair};
+use crate::http_client::address;
 
 /// A range of the key `foo`, and the same compressed with gzip.
 const RANGE: &[u8] = b"\x0a\x03foo";

@@ -7,7 +7,6 @@
 
 pub(crate) mod compare;
 pub(crate) mod frames;
-pub(crate) mod http;
 mod listed;
 pub(crate) mod paths;
 mod rows;
@@ -18,6 +17,7 @@ use anyhow::Result;
 
 use crate::diff::call;
 use crate::diff::generate::{ConversationPosition, DiffStep, Generator};
+use crate::http_client;
 pub use compare::LEFT_OUT;
 use compare::{ALWAYS_DIFFERENT, compared, hidden_by, revision};
 pub use rows::GUARDED;
@@ -126,10 +126,10 @@ async fn ask_both(
     headers: &str,
     body: &[u8],
     name: &str,
-) -> Result<(Option<String>, [http::GatewayAnswer; 2])> {
+) -> Result<(Option<String>, [http_client::GatewayAnswer; 2])> {
     let (reference, actual) = tokio::join!(
-        http::ask(etcd, method, path, headers, body),
-        http::ask(engram, method, path, headers, body)
+        http_client::ask(etcd, method, path, headers, body),
+        http_client::ask(engram, method, path, headers, body)
     );
     let (reference, actual) = (reference?, actual?);
     let difference = compared(path, &reference, &actual);

@@ -8,8 +8,8 @@ use tokio_tungstenite::tungstenite::Message;
 use tokio_tungstenite::tungstenite::client::IntoClientRequest as _;
 
 use super::compare::{masked, revision};
-use super::http::{OpenResponse, address, ask};
 use super::{GatewayOutcome, UrlPair};
+use crate::http_client::{OpenResponse, address, ask};
 
 /// A watch of everything from a revision.
 fn create(from: i64) -> String {

@@ -11,8 +11,8 @@ use std::process::Command;
 
 use anyhow::{Context as _, Result};
 
+use super::Member;
 use super::disk::{Disk, run_command};
-use crate::process::Member;
 
 /// A member's machine. By default it is the machine of the harness.
 #[derive(Debug, Default)]
@@ -70,7 +70,7 @@ impl Member {
     /// Gives the member a wall clock that can be shifted, from its next start on.
     pub(crate) fn attach_clock(&mut self) -> Result<()> {
         if self.machine.clock.is_none() {
-            self.preload("clock", include_str!("clock.c"))?;
+            self.preload("clock", include_str!("../faults/clock.c"))?;
             let path = self.log().with_extension("clock");
             std::fs::write(&path, [0; 16])?;
             self.machine.clock = Some(File::options().read(true).write(true).open(&path)?);
@@ -85,7 +85,7 @@ impl Member {
     }
 
     /// Returns how often the member has read the clock of [`Member::attach_clock`].
-    pub(super) fn clock_reads(&self) -> Result<u64> {
+    pub(crate) fn clock_reads(&self) -> Result<u64> {
         let mut count = [0; 8];
         self.clock()?.read_exact_at(&mut count, 8)?;
         Ok(u64::from_ne_bytes(count))
@@ -94,7 +94,7 @@ impl Member {
     /// Plants a missing sync. `skip_sync.c` describes the variables.
     pub(crate) fn skip_syncs(&mut self, variable: &'static str, path_part: &str) -> Result<()> {
         self.machine.variables.push((variable, path_part.to_owned()));
-        self.preload("skip_sync", include_str!("skip_sync.c"))
+        self.preload("skip_sync", include_str!("../faults/skip_sync.c"))
     }
 
     fn clock(&self) -> Result<&File> {

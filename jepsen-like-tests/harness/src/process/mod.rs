@@ -5,6 +5,9 @@
 //!
 //! Must not know: which faults a run wants.
 
+pub(crate) mod disk;
+pub(crate) mod machine;
+
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
@@ -15,7 +18,7 @@ use rustix::process::Signal;
 use services::etcdserverpb::kv_client::KvClient;
 use tonic::transport::{Channel, Endpoint};
 
-use crate::faults::Machine;
+use self::machine::Machine;
 
 pub use programs::{Programs, free_ports};
 

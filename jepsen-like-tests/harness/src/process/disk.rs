@@ -47,7 +47,14 @@ impl Disk {
 
     fn mount(image: File, directory: PathBuf) -> Result<Self> {
         let mut command = Command::new("unshare");
-        command.args(["--mount", "--propagation", "private", "sh", "-c", include_str!("disk.sh")]);
+        command.args([
+            "--mount",
+            "--propagation",
+            "private",
+            "sh",
+            "-c",
+            include_str!("../faults/disk.sh"),
+        ]);
         command.arg("disk.sh").arg(path_of(&image)).arg(&directory);
         // In a process group of its own, the script survives a SIGKILL to the harness's group.
         command.stdin(Stdio::piped()).stdout(Stdio::piped()).process_group(0);

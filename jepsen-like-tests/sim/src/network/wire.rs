@@ -19,9 +19,9 @@ use tokio::sync::{mpsc, watch as channel};
 use tokio::task::AbortHandle;
 use tokio::time::Instant;
 
+use super::{ListeningProcess, SharedNetwork};
 use crate::canary::Canary;
 use crate::clock;
-use crate::network::{ListeningProcess, SharedNetwork};
 use crate::observer::Observer;
 
 /// The time between two heartbeats of a leader.

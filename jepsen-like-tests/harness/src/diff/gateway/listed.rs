@@ -5,9 +5,10 @@
 
 use anyhow::{Result, ensure};
 
-use super::{GatewayOutcome, UrlPair, ask_both, http};
+use super::{GatewayOutcome, UrlPair, ask_both};
+use crate::http_client;
 
-const PAGE: &str = include_str!("../../../../docs/compatibility/etcd.md");
+const PAGE: &str = include_str!("../../../../../docs/compatibility/etcd.md");
 
 /// Compat: etcd never answers a watch whose first line it cannot read; the suite's streams ask it.
 const SILENT: &str = "/v3/watch";
@@ -26,7 +27,7 @@ pub(super) async fn run(pair: UrlPair<'_>, outcome: &mut GatewayOutcome) -> Resu
         let path = format!("{path}?verbose");
         outcome.add(ask_both(pair, "GET", &path, "", b"", &format!("GET {path}")).await?.0);
     }
-    let exported = http::ask(pair[0], "GET", "/metrics", "", b"").await?;
+    let exported = http_client::ask(pair[0], "GET", "/metrics", "", b"").await?;
     ensure!(exported.body.contains("# TYPE "), "etcd exports no metrics: {}", exported.code);
     let exported = exported.body.lines().filter_map(|line| line.strip_prefix("# TYPE "));
     for series in exported.filter_map(|line| line.split(' ').next()) {
