@@ -20,25 +20,33 @@ pub struct Order {
     by_value: HashMap<String, i64>,
 }
 
+/// A change is out of order, or revisions before it are missing.
+#[derive(Debug, thiserror::Error)]
+#[error("revision {revision} follows {previous}")]
+pub struct RevisionGap {
+    revision: i64,
+    previous: i64,
+}
+
 impl Order {
     /// Indexes the changes; they must be in order, and no revision may be missing after the first.
-    pub fn new(changes: &[StoreChange]) -> Result<Self, String> {
+    pub fn new(changes: &[StoreChange]) -> Result<Self, RevisionGap> {
         Self::of(changes, 1)
     }
 
     /// Indexes the changes of a part of the keys: revisions may be missing, which others made.
-    pub fn of_some_keys(changes: &[StoreChange]) -> Result<Self, String> {
+    pub fn of_some_keys(changes: &[StoreChange]) -> Result<Self, RevisionGap> {
         Self::of(changes, i64::MAX)
     }
 
-    fn of(changes: &[StoreChange], step_max: i64) -> Result<Self, String> {
+    fn of(changes: &[StoreChange], step_max: i64) -> Result<Self, RevisionGap> {
         let mut order =
             Self { by_revision: BTreeMap::new(), by_key: HashMap::new(), by_value: HashMap::new() };
         let mut last: Option<i64> = None;
         for change in changes {
             let follows = |last: &i64| (0..=step_max).contains(&(change.revision - last));
             if let Some(last) = last.filter(|last| !follows(last)) {
-                return Err(format!("revision {} follows {last}", change.revision));
+                return Err(RevisionGap { revision: change.revision, previous: last });
             }
             last = Some(change.revision);
             order.by_revision.entry(change.revision).or_default().push(change.clone());

@@ -46,7 +46,7 @@ impl BreakingPlan {
     /// The faults that come one after the other, in this order first.
     fn in_turn(&self) -> Vec<ClusterFault> {
         let chosen = |fault: &&ClusterFault| match self.faults.is_empty() {
-            true => fault.of_machine().is_none(),
+            true => !fault.is_of_machine(),
             false => self.faults.contains(fault),
         };
         let all = ClusterFault::value_variants().iter().filter(chosen).copied();
@@ -59,8 +59,7 @@ impl BreakingPlan {
         for fault in &self.faults {
             ensure!(fault.fits(size), "the fault `{}` needs at least 3 members", fault.name());
         }
-        let faults = Vec::from_iter(self.faults.iter().filter_map(|fault| fault.of_machine()));
-        OwnCluster::start_for(&self.cluster, folder, &faults).await
+        OwnCluster::start_for(&self.cluster, folder, &self.faults).await
     }
 
     fn compacts(&self) -> bool {

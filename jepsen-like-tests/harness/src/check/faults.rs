@@ -7,7 +7,7 @@
 
 use std::time::{Duration, Instant};
 
-use anyhow::{Context as _, Result, ensure};
+use anyhow::{Result, ensure};
 use checkers::finding::{Finding, Promise};
 use clap::ValueEnum;
 use futures::StreamExt as _;
@@ -19,9 +19,8 @@ use services::etcdserverpb::kv_client::KvClient;
 use super::own_cluster::OwnCluster;
 use super::peer_lines::Cut;
 use super::site::Site;
-use crate::faults::MachineFault;
 use crate::pause;
-use crate::process::POLL;
+use crate::process::{Member, POLL};
 use crate::rounds::client::RoundLoad;
 use crate::rounds::{acknowledged, writes_again};
 
@@ -84,22 +83,24 @@ impl ClusterFault {
 
     /// Whether a cluster of this size can have it.
     pub(super) fn fits(self, size: usize) -> bool {
-        match self.of_machine() {
-            Some(fault) => fault.fits(size),
-            None => size >= 3 || !matches!(self, Self::Cut | Self::MoveLeader | Self::Snapshot),
-        }
+        size >= 3 || !matches!(self, Self::Cut | Self::MoveLeader | Self::Snapshot | Self::BitFlip)
     }
 
-    /// Returns the fault of a disk or a clock that this is. These are injected only on request.
-    pub(super) fn of_machine(self) -> Option<MachineFault> {
+    /// Returns whether this is a fault of a disk or a clock. These are injected only on request.
+    pub(super) fn is_of_machine(self) -> bool {
+        self.needs_disk() || matches!(self, Self::BitFlip | Self::ClockJump)
+    }
+
+    fn needs_disk(self) -> bool {
+        matches!(self, Self::PowerLoss | Self::PowerLossAll | Self::HungDisk | Self::SlowDisk)
+    }
+
+    /// Gives a member the disk or clock that the fault needs. Call it before the first start.
+    pub(super) fn prepare(self, member: &mut Member) -> Result<()> {
         match self {
-            Self::PowerLoss => Some(MachineFault::PowerLoss),
-            Self::PowerLossAll => Some(MachineFault::PowerLossAll),
-            Self::HungDisk => Some(MachineFault::HungDisk),
-            Self::SlowDisk => Some(MachineFault::SlowDisk),
-            Self::BitFlip => Some(MachineFault::BitFlip),
-            Self::ClockJump => Some(MachineFault::ClockJump),
-            _ => None,
+            Self::ClockJump => member.attach_clock(),
+            _ if self.needs_disk() => member.attach_disk(),
+            _ => Ok(()),
         }
     }
 
@@ -110,6 +111,11 @@ impl ClusterFault {
             Self::ClockJump => Some(Promise::LeaseIgnoresClock),
             _ => None,
         }
+    }
+
+    fn to_findings(self, texts: Vec<String>) -> Vec<Finding> {
+        let promise = self.own_promise().unwrap_or(Promise::AnswersFit);
+        texts.into_iter().map(|text| Finding { promise, text, shown_by: Vec::new() }).collect()
     }
 
     /// Installs it on a member drawn from `random`, waits for writes in spite of it, and ends it;
@@ -125,7 +131,7 @@ impl ClusterFault {
         let at = if random.random_bool(0.6) { leader } else { follower };
         let name = cluster.sites()[at].name.clone();
         let whom = if at == leader { format!("{name}, the leader") } else { name };
-        let mut findings = Vec::new();
+        let mut found = Vec::new();
         let done = match self {
             Self::Kill if random.random_bool(0.3) => {
                 (0..cluster.size()).try_for_each(|at| cluster.kill(at))?;
@@ -171,18 +177,21 @@ impl ClusterFault {
                 }
             }
             Self::Compact => "compacted all the time".to_owned(),
-            _ => {
-                let fault = self.of_machine().context("the fault is not implemented")?;
-                let outcome = cluster.inject(fault, at, random, load).await?;
-                let promise = self.own_promise().unwrap_or(Promise::AnswersFit);
-                let finding = |text| Finding { promise, text, shown_by: Vec::new() };
-                findings.extend(outcome.findings.into_iter().map(finding));
-                outcome.description
+            Self::PowerLoss => cluster.target(at, random, load, &mut found).lose_power().await?,
+            Self::PowerLossAll => {
+                cluster.target(at, random, load, &mut found).lose_all_power().await?
             }
+            Self::HungDisk => cluster.target(at, random, load, &mut found).hang_disk().await?,
+            Self::SlowDisk => cluster.target(at, random, load, &mut found).slow_disk().await?,
+            Self::BitFlip => cluster.target(at, random, load, &mut found).flip_bits().await?,
+            Self::ClockJump => cluster.target(at, random, load, &mut found).jump_clock().await?,
         };
+        if self.is_of_machine() {
+            cluster.refresh_members().await?;
+        }
         cluster.all_ready().await?;
         writes_again(load).await?;
-        Ok((done, findings))
+        Ok((done, self.to_findings(found)))
     }
 }
 

@@ -13,10 +13,11 @@ use proto::etcdserverpb::MoveLeaderRequest;
 use rand_chacha::ChaCha8Rng;
 use services::etcdserverpb::maintenance_client::MaintenanceClient;
 
+use super::faults::ClusterFault;
 use super::peer_lines::{Cut, PeerLines};
 use super::site::Site;
 use crate::access::ClientAccess;
-use crate::faults::{FaultOutcome, MachineFault, can_shift_clock};
+use crate::faults::{FaultTarget, can_shift_clock};
 use crate::http_client;
 use crate::process::{Member, POLL, free_ports};
 use crate::rounds::RECOVERY_DEADLINE;
@@ -59,7 +60,7 @@ impl OwnCluster {
     pub(super) async fn start_for(
         plan: &ClusterPlan,
         folder: &Path,
-        faults: &[MachineFault],
+        faults: &[ClusterFault],
     ) -> Result<Self> {
         std::fs::create_dir_all(folder)?;
         let program = folder.join("etcd");
@@ -104,7 +105,7 @@ impl OwnCluster {
         }
         cluster.all_ready().await?;
         ensure!(
-            !faults.contains(&MachineFault::ClockJump) || can_shift_clock(&cluster.members[0]),
+            !faults.contains(&ClusterFault::ClockJump) || can_shift_clock(&cluster.members[0]),
             "the fault `clock-jump` needs a server that reads its clock through a shared libc"
         );
         cluster.read_statuses().await?;
@@ -121,22 +122,23 @@ impl OwnCluster {
         Ok(())
     }
 
-    /// Injects a fault of [`Self::start_for`] on a member, and ends it.
-    pub(super) async fn inject(
-        &mut self,
-        fault: MachineFault,
+    /// Selects a member for a fault of its machine. Call [`Self::refresh_members`] afterwards.
+    pub(super) fn target<'a>(
+        &'a mut self,
         at: usize,
-        random: &mut ChaCha8Rng,
-        load: &RoundLoad,
-    ) -> Result<FaultOutcome> {
-        let outcome =
-            fault.inject(&mut Vec::from_iter(&mut self.members), at, random, load).await?;
-        // The fault may have restarted or replaced members.
+        random: &'a mut ChaCha8Rng,
+        load: &'a RoundLoad,
+        findings: &'a mut Vec<String>,
+    ) -> FaultTarget<'a> {
+        FaultTarget { members: Vec::from_iter(&mut self.members), at, random, load, findings }
+    }
+
+    /// Reads the process ids and member ids again, because a fault may have replaced members.
+    pub(super) async fn refresh_members(&mut self) -> Result<()> {
         for (at, member) in self.members.iter().enumerate() {
             self.lines.know(at, member.pid());
         }
-        self.read_statuses().await?;
-        Ok(outcome)
+        self.read_statuses().await
     }
 
     /// Copies the members' data from the disks of [`Self::start_for`] to the cluster's folder.

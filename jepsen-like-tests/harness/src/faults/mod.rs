@@ -32,102 +32,91 @@ const STALL_MS: std::ops::Range<u64> = 50..600;
 /// The smallest cluster that has a majority without one of its members.
 const FAULT_TOLERANT_SIZE: usize = 3;
 
-/// A fault of the machine on which a member runs.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum MachineFault {
-    /// One member dies and loses the data that it has not synced.
-    PowerLoss,
-    /// All members lose power at once.
-    PowerLossAll,
-    /// Every write of one member blocks for several seconds.
-    HungDisk,
-    /// The writes of one member take hundreds of milliseconds.
-    SlowDisk,
-    /// Bits change in a data file of one member, which is replaced afterwards.
-    BitFlip,
-    /// The wall clock of one member jumps forward and back.
-    ClockJump,
-}
-
-/// The result of a fault.
-#[derive(Debug)]
-pub(crate) struct FaultOutcome {
-    /// A description of the injected fault, in the past tense.
-    pub(crate) description: String,
+/// The member on whose machine a fault is injected, with its cluster and the load on it.
+///
+/// Each fault returns its description, in the past tense. Afterwards, a member may have another
+/// process id and another member id.
+pub(crate) struct FaultTarget<'a> {
+    pub(crate) members: Vec<&'a mut Member>,
+    /// The index of the member in `members`.
+    pub(crate) at: usize,
+    pub(crate) random: &'a mut ChaCha8Rng,
+    pub(crate) load: &'a RoundLoad,
     /// Wrong responses to the requests that the fault sent itself.
-    pub(crate) findings: Vec<String>,
+    pub(crate) findings: &'a mut Vec<String>,
 }
 
-impl MachineFault {
-    /// Gives a member the disk or clock that the fault needs. Call it before the first start.
-    pub(crate) fn prepare(self, member: &mut Member) -> Result<()> {
-        match self {
-            Self::PowerLoss | Self::PowerLossAll | Self::HungDisk | Self::SlowDisk => {
-                member.attach_disk()
-            }
-            Self::ClockJump => member.attach_clock(),
-            Self::BitFlip => Ok(()),
+impl FaultTarget<'_> {
+    /// Kills the member, which loses the data that it has not synced.
+    pub(crate) async fn lose_power(mut self) -> Result<String> {
+        let (name, at) = (self.name()?, self.at);
+        cut_power(&mut self.members[at..=at])?;
+        self.members[at].kill()?;
+        self.wait_for_majority().await?;
+        restore_power(&mut self.members[at..=at])?;
+        self.finish(format!("cut the power of {name}")).await
+    }
+
+    /// Cuts the power of all members at once.
+    pub(crate) async fn lose_all_power(mut self) -> Result<String> {
+        cut_power(&mut self.members)?;
+        restore_power(&mut self.members)?;
+        self.finish("cut the power of all members at once".to_owned()).await
+    }
+
+    /// Blocks every write of the member for several seconds.
+    pub(crate) async fn hang_disk(mut self) -> Result<String> {
+        let name = self.name()?;
+        self.members[self.at].disk()?.freeze()?;
+        pause(HANG_MIN).await;
+        let written = self.wait_for_majority().await;
+        self.members[self.at].disk()?.thaw()?;
+        written?;
+        self.finish(format!("made the disk of {name} hang")).await
+    }
+
+    /// Makes the writes of the member take hundreds of milliseconds.
+    pub(crate) async fn slow_disk(mut self) -> Result<String> {
+        let name = self.name()?;
+        let stalls = stall_disk(self.members[self.at], self.random).await?;
+        self.finish(format!("slowed the disk of {name} with {stalls} stalls")).await
+    }
+
+    /// Changes bits in a data file of the member, and replaces the member afterwards.
+    pub(crate) async fn flip_bits(mut self) -> Result<String> {
+        let description =
+            bit_flip::inject(&mut self.members, self.at, self.random, self.load, self.findings)
+                .await?;
+        self.finish(description).await
+    }
+
+    /// Moves the wall clock of the member forward and back.
+    pub(crate) async fn jump_clock(self) -> Result<String> {
+        let description = clock_jump::inject(self.members[self.at], self.findings).await?;
+        self.finish(description).await
+    }
+
+    fn name(&self) -> Result<String> {
+        Ok(self.members[self.at].flag("--name")?.to_owned())
+    }
+
+    async fn wait_for_majority(&self) -> Result<()> {
+        if self.members.len() >= FAULT_TOLERANT_SIZE {
+            writes_again(self.load).await?;
         }
+        Ok(())
     }
 
-    /// Returns whether a cluster of this size can recover from the fault.
-    pub(crate) fn fits(self, size: usize) -> bool {
-        self != Self::BitFlip || size >= FAULT_TOLERANT_SIZE
-    }
-
-    /// Injects the fault on `members[at]` under `load`, ends it, and waits until all members serve.
-    ///
-    /// Afterwards, a member may have another process id and another member id.
-    pub(crate) async fn inject(
-        self,
-        members: &mut [&mut Member],
-        at: usize,
-        random: &mut ChaCha8Rng,
-        load: &RoundLoad,
-    ) -> Result<FaultOutcome> {
-        let name = members[at].flag("--name")?.to_owned();
-        let has_majority = members.len() >= FAULT_TOLERANT_SIZE;
-        let majority_writes = async || match has_majority {
-            true => writes_again(load).await.map(drop),
-            false => Ok(()),
-        };
-        let mut findings = Vec::new();
-        let description = match self {
-            Self::PowerLoss => {
-                cut_power(&mut members[at..=at])?;
-                members[at].kill()?;
-                majority_writes().await?;
-                restore_power(&mut members[at..=at])?;
-                format!("cut the power of {name}")
-            }
-            Self::PowerLossAll => {
-                cut_power(members)?;
-                restore_power(members)?;
-                "cut the power of all members at once".to_owned()
-            }
-            Self::HungDisk => {
-                members[at].disk()?.freeze()?;
-                pause(HANG_MIN).await;
-                let written = majority_writes().await;
-                members[at].disk()?.thaw()?;
-                written?;
-                format!("made the disk of {name} hang")
-            }
-            Self::SlowDisk => {
-                let stalls = stall_disk(members[at], random).await?;
-                format!("slowed the disk of {name} with {stalls} stalls")
-            }
-            Self::BitFlip => bit_flip::inject(members, at, random, load, &mut findings).await?,
-            Self::ClockJump => clock_jump::inject(members[at], &mut findings).await?,
-        };
-        for member in members {
+    /// Waits until all members serve.
+    async fn finish(self, description: String) -> Result<String> {
+        for member in self.members {
             member.ready().await?;
         }
-        Ok(FaultOutcome { description, findings })
+        Ok(description)
     }
 }
 
-/// Returns whether a running member reads the clock that [`MachineFault::ClockJump`] shifts. A
+/// Returns whether a running member reads the clock that [`FaultTarget::jump_clock`] shifts. A
 /// statically linked server, such as etcd, does not.
 pub(crate) fn can_shift_clock(member: &Member) -> bool {
     member.clock_reads().is_ok_and(|reads| reads > 0)
