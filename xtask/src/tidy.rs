@@ -49,6 +49,10 @@ pub(crate) enum Rule {
     Name,
     /// Four or more files define a type of the same name.
     TypeName,
+    /// Two top-level modules of a crate import each other.
+    ModuleCycle,
+    /// A public function returns a `String` as its error.
+    StringError,
     /// Time is read outside its seam.
     Clock,
     /// Randomness is taken outside its seam.
@@ -152,15 +156,17 @@ pub(crate) fn check(root: &Path) -> Result<Findings> {
 fn check_files(root: &Path) -> Result<Findings> {
     let mut findings = Findings::default();
     let mut type_names = type_names::TypeNames::default();
+    let mut imports = cycles::ModuleImports::default();
     let needs = skips::KnownNeeds::read(root)?;
     for (path, text) in sources(root)? {
         findings.files += 1;
         text::check(&path, &text, &mut findings);
         if path.ends_with(".rs") {
-            code::check(&path, &text, &needs, &mut type_names, &mut findings);
+            code::check(&path, &text, &needs, &mut type_names, &mut imports, &mut findings);
         }
     }
     type_names.check(&mut findings);
+    imports.check(&mut findings);
     Ok(findings)
 }
 

@@ -12,6 +12,7 @@ use syn::visit::{self, Visit};
 
 use super::bans::BANS;
 use super::crates::crate_of;
+use super::cycles::ModuleImports;
 use super::skips::{self, KnownNeeds};
 use super::type_names::TypeNames;
 use super::{Findings, Rule, kinds};
@@ -41,6 +42,7 @@ pub(super) fn check(
     text: &str,
     needs: &KnownNeeds,
     type_names: &mut TypeNames,
+    imports: &mut ModuleImports,
     findings: &mut Findings,
 ) {
     let file = match syn::parse_file(text) {
@@ -55,7 +57,15 @@ pub(super) fn check(
     let crate_name = crate_of(path).map_or("", |krate| krate.name);
     let in_tests = is_test_file(path) || file.attrs.iter().any(is_test_attribute);
     skips::check(path, &file, in_tests, needs, findings);
-    let mut look = FileVisitor { path, crate_name, names: BTreeMap::new(), in_tests, findings };
+    let mut look = FileVisitor {
+        path,
+        crate_name,
+        names: BTreeMap::new(),
+        in_tests,
+        depth: 0,
+        imports,
+        findings,
+    };
     let mut names = Names::default();
     names.visit_file(&file);
     look.names = names.0;
@@ -112,11 +122,32 @@ fn leaves(
     }
 }
 
+/// Finds `Result<_, String>` anywhere in a type.
+#[derive(Default)]
+struct StringErrorSearch {
+    is_found: bool,
+}
+
+impl Visit<'_> for StringErrorSearch {
+    fn visit_path_segment(&mut self, segment: &syn::PathSegment) {
+        if segment.ident == "Result"
+            && let syn::PathArguments::AngleBracketed(generics) = &segment.arguments
+            && let Some(syn::GenericArgument::Type(syn::Type::Path(error))) = generics.args.get(1)
+        {
+            self.is_found |= error.path.is_ident("String");
+        }
+        visit::visit_path_segment(self, segment);
+    }
+}
+
 struct FileVisitor<'a> {
     path: &'a str,
     crate_name: &'static str,
     names: BTreeMap<String, Vec<String>>,
     in_tests: bool,
+    /// The number of inline modules around the current item.
+    depth: usize,
+    imports: &'a mut ModuleImports,
     findings: &'a mut Findings,
 }
 
@@ -135,11 +166,27 @@ impl FileVisitor<'_> {
 
     /// A path as it stands in the code, at a line.
     fn path(&mut self, segments: &[String], line: usize) {
+        self.record_import(segments, line);
         let mut full = segments.to_vec();
         if let Some(meant) = segments.first().and_then(|first| self.names.get(first)) {
             full.splice(0..1, meant.iter().cloned());
         }
         self.full_path(&full.join("::"), line);
+    }
+
+    fn record_import(&mut self, path: &[String], line: usize) {
+        if !self.in_tests {
+            self.imports.add(self.path, self.depth, path, line);
+        }
+    }
+
+    fn check_error_type(&mut self, visibility: &syn::Visibility, signature: &syn::Signature) {
+        let mut search = StringErrorSearch::default();
+        search.visit_return_type(&signature.output);
+        if search.is_found && matches!(visibility, syn::Visibility::Public(_)) && !self.in_tests {
+            let message = format!("`{}` is public: return an error type", signature.ident);
+            self.add(Rule::StringError, signature.ident.span().start().line, message);
+        }
     }
 
     fn full_path(&mut self, full: &str, line: usize) {
@@ -257,16 +304,20 @@ fn is_test_attribute(attribute: &syn::Attribute) -> bool {
 
 impl<'ast> Visit<'ast> for FileVisitor<'_> {
     fn visit_item_mod(&mut self, item: &'ast syn::ItemMod) {
+        self.depth += 1;
         self.within(&item.attrs, |look| visit::visit_item_mod(look, item));
+        self.depth -= 1;
     }
 
     fn visit_item_fn(&mut self, item: &'ast syn::ItemFn) {
         self.function(&item.sig, &item.block);
+        self.check_error_type(&item.vis, &item.sig);
         self.within(&item.attrs, |look| visit::visit_item_fn(look, item));
     }
 
     fn visit_impl_item_fn(&mut self, item: &'ast syn::ImplItemFn) {
         self.function(&item.sig, &item.block);
+        self.check_error_type(&item.vis, &item.sig);
         self.within(&item.attrs, |look| visit::visit_impl_item_fn(look, item));
     }
 
@@ -277,6 +328,7 @@ impl<'ast> Visit<'ast> for FileVisitor<'_> {
     fn visit_item_use(&mut self, item: &'ast syn::ItemUse) {
         self.within(&item.attrs, |look| {
             leaves(&item.tree, &mut Vec::new(), &mut |_, path, line| {
+                look.record_import(path, line);
                 look.full_path(&path.join("::"), line);
             });
         });

@@ -60,6 +60,7 @@ fn clean_tree() -> TempDir {
     for folder in ["proto/messages", "store", "raft"] {
         write(root, &format!("{folder}/src/lib.rs"), &file("fn nothing() {}\nstruct Thrice;"));
     }
+    write(root, "store/src/upper.rs", &file("use crate::lower::Item;"));
     let summary = "# Summary\n\n[A page](page.md)\n[Proven](compatibility/proven.md)\n";
     write(root, "docs/SUMMARY.md", summary);
     write(root, PROVEN, "| a row | same | `src/lib::nothing` |\n");
@@ -116,6 +117,15 @@ fn text_seeds() -> Vec<Seed> {
         seed(Rule::Proof, PROVEN, "| a row | `suite none` |\n"),
         seed(Rule::Proof, PROVEN, "| a row | same | `store/src/lib::nothing_at_all` |\n"),
         seed(Rule::Document, "docs/unnamed.md", "# Not in the summary\n"),
+        seed(Rule::ModuleCycle, "store/src/lower.rs", file("use crate::{other, upper::Item};")),
+        seed(Rule::ModuleCycle, "store/src/lower/mod.rs", file("fn a() { super::upper::b(); }")),
+        seed(Rule::ModuleCycle, "store/src/lower/a.rs", file("use super::super::upper;")),
+        seed(Rule::StringError, "store/src/a.rs", file("pub fn a() -> Result<u8, String> {}")),
+        seed(
+            Rule::StringError,
+            "store/src/a.rs",
+            file("impl A { pub fn b() -> C<Result<D, String>> {} }"),
+        ),
         seed(Rule::Unreadable, "store/src/a.rs", file("fn fn")),
     ]
 }
@@ -217,6 +227,24 @@ mod tests {
     write(tree.path(), "raft/src/codec.rs", &file("fn a() { bincode::encode(b); }"));
     let kinds = "objects/apiserver/src/resources/core/pod.rs";
     write(tree.path(), kinds, &file("use crate::resources::core;\nfn a() { b(\"pods\"); }"));
+    assert_eq!(broken_rules(tree.path()), []);
+}
+
+#[test]
+fn imports_in_tests_and_of_nested_modules_form_no_cycle() {
+    let tree = clean_tree();
+    let code = "mod inner { use super::upper; }\n#[cfg(test)]\nmod tests { use crate::upper; }";
+    write(tree.path(), "store/src/lower.rs", &file(code));
+    write(tree.path(), "store/src/lower/a.rs", &file("use super::upper;"));
+    write(tree.path(), "raft/src/lower.rs", &file("use crate::upper;"));
+    assert_eq!(broken_rules(tree.path()), []);
+}
+
+#[test]
+fn a_string_is_allowed_as_a_value_and_as_a_private_error() {
+    let tree = clean_tree();
+    let code = "pub fn a() -> Result<String, E> {}\nfn b() -> Result<u8, String> {}";
+    write(tree.path(), "store/src/a.rs", &file(code));
     assert_eq!(broken_rules(tree.path()), []);
 }
 
