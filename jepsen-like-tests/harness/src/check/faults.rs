@@ -168,14 +168,7 @@ impl ClusterFault {
                 cluster.move_leader(leader, follower).await?;
                 format!("made {} the leader", cluster.sites()[follower].name)
             }
-            Self::Snapshot => {
-                let ((), is_sent) = send_snapshot(cluster, follower, async || Ok(())).await?;
-                let name = &cluster.sites()[follower].name;
-                match is_sent {
-                    true => format!("sent {name} a snapshot"),
-                    false => format!("let {name} lag far behind; it needed no snapshot"),
-                }
-            }
+            Self::Snapshot => force_snapshot(cluster, follower).await?,
             Self::Compact => "compacted all the time".to_owned(),
             Self::PowerLoss => cluster.target(at, random, load, &mut found).lose_power().await?,
             Self::PowerLossAll => {
@@ -193,6 +186,16 @@ impl ClusterFault {
         writes_again(load).await?;
         Ok((done, self.to_findings(found)))
     }
+}
+
+/// Makes a follower lag until it needs a snapshot, and describes the result.
+async fn force_snapshot(cluster: &OwnCluster, follower: usize) -> Result<String> {
+    let ((), is_sent) = send_snapshot(cluster, follower, async || Ok(())).await?;
+    let name = &cluster.sites()[follower].name;
+    Ok(match is_sent {
+        true => format!("sent {name} a snapshot"),
+        false => format!("let {name} lag far behind; it needed no snapshot"),
+    })
 }
 
 /// Lets the load go on for a while with one member less.
