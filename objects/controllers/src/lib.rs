@@ -15,7 +15,6 @@ pub mod autoscaling;
 pub mod batch;
 pub mod core;
 pub mod joining;
-mod manager;
 pub mod migration;
 pub mod network;
 pub mod node;
@@ -24,6 +23,7 @@ mod pod_control;
 mod pods_by_label;
 pub mod policy;
 pub mod resource;
+mod start;
 pub mod storage;
 
-pub use manager::{Options, UnknownController, run, run_campaigning};
+pub use start::{Options, UnknownController, run, run_campaigning};

@@ -11,10 +11,10 @@ use scheduler::SchedulerConfig;
 
 use crate::access::certificates::Signers;
 use crate::autoscaling::AutoscalerSettings;
-use crate::manager::names;
 use crate::network::ip_range::IpRange;
 use crate::node::lifecycle::NodeLifecycleSettings;
 use crate::node::ranges::NodeRangeSettings;
+use crate::start::names;
 use crate::storage::VolumeSettings;
 
 /// What runs, and how. [`Options::default`] is all of it in one process, with a few nodes.

@@ -3,7 +3,7 @@
 use controller_runtime::context::Context;
 use futures::future::BoxFuture;
 
-use crate::manager::options::Options;
+use crate::start::options::Options;
 use crate::{
     access, admission, apps, autoscaling, batch, core, migration, network, node, policy, resource,
     storage,

@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use crate::manager::table::CONTROLLERS;
+use crate::start::table::CONTROLLERS;
 
 /// A name in `--controllers` that is neither a controller nor an alias.
 #[derive(Debug, thiserror::Error)]
