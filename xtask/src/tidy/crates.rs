@@ -524,6 +524,8 @@ pub(crate) const THIRD_PARTY: &[(&str, CrateOwner)] = &[
         ]),
     ),
     ("socket2", Only(&["server", "raft_transport", "apiserver", "programs", "engram"])),
+    ("ipnet", Only(&["cel_rules", "apiserver", "controllers"])),
+    ("uuid", Only(&["apiserver", "controllers"])),
     ("url", Only(&["server", "apiserver"])),
     (
         "tokio-stream",

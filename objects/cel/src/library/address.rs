@@ -2,17 +2,17 @@
 
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 
+use ipnet::IpNet;
 use values::quote::quoted;
 
 use super::extended::outcome;
 use super::{Arguments, Functions};
 use crate::value::extension::ExtensionValue;
-use crate::value::extension::cidr::Cidr;
 use crate::value::{Failure, Value};
 
 pub(super) const FUNCTIONS: Functions = &[
     ("ip", |a| match a.get(0)? {
-        Value::Extended(ExtensionValue::Cidr(cidr)) => outcome(ExtensionValue::Ip(cidr.address)),
+        Value::Extended(ExtensionValue::Cidr(cidr)) => outcome(ExtensionValue::Ip(cidr.addr())),
         _ => outcome(ExtensionValue::Ip(parsed_ip(a.text(0)?)?)),
     }),
     ("isIP", |a| Ok(Value::Bool(parsed_ip(a.text(0)?).is_ok()))),
@@ -28,23 +28,22 @@ pub(super) const FUNCTIONS: Functions = &[
     ("isGlobalUnicast", |a| Ok(Value::Bool(is_global_unicast(address(a)?)))),
     ("cidr", |a| outcome(ExtensionValue::Cidr(parsed_cidr(a.text(0)?)?))),
     ("isCIDR", |a| Ok(Value::Bool(parsed_cidr(a.text(0)?).is_ok()))),
-    ("prefixLength", |a| Ok(Value::Int(cidr(a, 0)?.prefix.into()))),
-    ("masked", |a| outcome(ExtensionValue::Cidr(cidr(a, 0)?.masked()))),
+    ("prefixLength", |a| Ok(Value::Int(cidr(a, 0)?.prefix_len().into()))),
+    ("masked", |a| outcome(ExtensionValue::Cidr(cidr(a, 0)?.trunc()))),
     ("containsIP", |a| {
         let other = match a.get(1)? {
             Value::Extended(ExtensionValue::Ip(address)) => *address,
             // Compat: this is the only message for an invalid address.
             _ => parsed_ip(a.text(1)?).map_err(|_| Failure::no_overload())?,
         };
-        Ok(Value::Bool(cidr(a, 0)?.contains(other)))
+        Ok(Value::Bool(cidr(a, 0)?.contains(&other)))
     }),
     ("containsCIDR", |a| {
         let other = match a.get(1)? {
             Value::Extended(ExtensionValue::Cidr(cidr)) => *cidr,
             _ => parsed_cidr(a.text(1)?)?,
         };
-        let this = cidr(a, 0)?;
-        Ok(Value::Bool(this.prefix <= other.prefix && this.contains(other.address)))
+        Ok(Value::Bool(cidr(a, 0)?.contains(&other)))
     }),
 ];
 
@@ -55,7 +54,7 @@ fn address(arguments: &Arguments<'_, '_>) -> Result<IpAddr, Failure> {
     }
 }
 
-fn cidr(arguments: &Arguments<'_, '_>, at: usize) -> Result<Cidr, Failure> {
+fn cidr(arguments: &Arguments<'_, '_>, at: usize) -> Result<IpNet, Failure> {
     match arguments.get(at)? {
         Value::Extended(ExtensionValue::Cidr(cidr)) => Ok(*cidr),
         _ => Err(Failure::no_overload()),
@@ -126,7 +125,8 @@ fn v4_fault(text: &str) -> &'static str {
     "IPv4 address too short"
 }
 
-fn parsed_cidr(text: &str) -> Result<Cidr, Failure> {
+/// Parses a network as Go's `netip.ParsePrefix` does. `IpNet`'s own parser accepts leading zeros.
+fn parsed_cidr(text: &str) -> Result<IpNet, Failure> {
     const PLACE: &str = "network address parse error during conversion from string";
     let fail = |why: &str| {
         Failure::error(format!("{PLACE}: {PLACE}: netip.ParsePrefix({}): {why}", quoted(text)))
@@ -141,16 +141,15 @@ fn parsed_cidr(text: &str) -> Result<Cidr, Failure> {
     if !is_number {
         return Err(fail(&format!("bad bits after slash: {}", quoted(prefix))));
     }
-    let bits: u8 = if address.is_ipv4() { 32 } else { 128 };
-    let prefix = prefix.parse().ok().filter(|prefix| *prefix <= bits);
-    let prefix = prefix.ok_or_else(|| fail("prefix length out of range"))?;
+    let network = prefix.parse().ok().and_then(|prefix| IpNet::new(address, prefix).ok());
+    let network = network.ok_or_else(|| fail("prefix length out of range"))?;
     if is_mapped(address) {
         let shown = quoted(text);
         return Err(Failure::error(format!(
             "{PLACE}: IPv4-mapped IPv6 address {shown} is not allowed"
         )));
     }
-    Ok(Cidr { address, prefix })
+    Ok(network)
 }
 
 fn is_link_local(address: IpAddr) -> bool {

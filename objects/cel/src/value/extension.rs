@@ -1,7 +1,6 @@
 //! The types that Kubernetes adds: quantities, addresses, versions and the like.
 
 pub(crate) mod access;
-pub(crate) mod cidr;
 pub(crate) mod format;
 pub(crate) mod semver;
 pub(crate) mod url;
@@ -20,7 +19,7 @@ use crate::types::Type;
 pub enum ExtensionValue {
     Quantity(Arc<Quantity>),
     Ip(IpAddr),
-    Cidr(cidr::Cidr),
+    Cidr(ipnet::IpNet),
     Url(Arc<url::Url>),
     Semver(Arc<semver::SemanticVersion>),
     Format(format::NamedFormat),
@@ -68,7 +67,7 @@ impl ExtensionValue {
                     16
                 }
             }
-            ExtensionValue::Cidr(cidr) => u64::from(cidr.prefix).div_ceil(8),
+            ExtensionValue::Cidr(cidr) => u64::from(cidr.prefix_len()).div_ceil(8),
             _ => 1,
         }
     }

@@ -4,107 +4,93 @@ use std::fmt;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 use std::str::FromStr;
 
+use ipnet::IpNet;
+
 /// A range such as `10.0.0.0/24`. Ranges sort by family, then by their first address.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub struct IpRange {
-    is_v6: bool,
-    /// An IPv4 address fills the highest 32 bits, so that both families share the arithmetic.
-    first: u128,
-    prefix: u32,
-}
+pub struct IpRange(IpNet);
+
+/// A text that is not a range.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+#[error("invalid CIDR address: {0}")]
+pub struct InvalidRange(String);
 
 impl IpRange {
     /// Whether its addresses are IPv6.
     pub fn is_v6(self) -> bool {
-        self.is_v6
+        self.0.addr().is_ipv6()
     }
 
     /// The number after the slash.
     pub fn prefix(self) -> u32 {
-        self.prefix
+        self.0.prefix_len().into()
     }
 
     /// The prefix of a single address of this family.
     pub fn prefix_max(self) -> u32 {
-        if self.is_v6 { 128 } else { 32 }
+        self.0.max_prefix_len().into()
     }
 
     /// The range of this prefix that holds the first address.
     #[must_use]
     pub fn with_prefix(self, prefix: u32) -> Self {
-        Self { first: self.first & !host_bits(prefix), prefix, ..self }
+        Self::around(self.0.addr(), prefix).unwrap_or_else(|| self.0.addr().into())
     }
 
     /// The following range of the same size; none at the end of all addresses.
     pub(crate) fn next(self) -> Option<Self> {
-        Some(Self { first: self.last().checked_add(1)?, ..self })
+        let first = match self.0.broadcast() {
+            IpAddr::V4(last) => Ipv4Addr::from_bits(last.to_bits().checked_add(1)?).into(),
+            IpAddr::V6(last) => Ipv6Addr::from_bits(last.to_bits().checked_add(1)?).into(),
+        };
+        Self::around(first, self.prefix())
     }
 
     /// Whether it holds every address of the other.
     pub fn contains(self, other: Self) -> bool {
-        self.prefix <= other.prefix && other.with_prefix(self.prefix) == self
+        self.0.contains(&other.0)
     }
 
     /// Whether a host may have this address: not the network's own, nor IPv4's broadcast.
     pub(crate) fn has_host(self, address: IpAddr) -> bool {
-        let host = Self::from(address);
-        self.contains(host)
-            && host.first != self.first
-            && (self.is_v6 || host.last() != self.last())
+        self.0.contains(&address)
+            && address != self.0.network()
+            && (self.is_v6() || address != self.0.broadcast())
     }
 
     /// The addresses that hosts may have, in rising order.
     pub fn hosts(self) -> impl Iterator<Item = IpAddr> {
-        let second = self.with_prefix(self.prefix_max()).next();
-        let following = std::iter::successors(second, |host| host.next());
-        following.map(Self::first_address).take_while(move |address| self.has_host(*address))
+        self.0.hosts().filter(move |address| self.has_host(*address))
     }
 
-    fn first_address(self) -> IpAddr {
-        let [a, b, c, d, ..] = self.first.to_be_bytes();
-        if self.is_v6 {
-            Ipv6Addr::from(self.first).into()
-        } else {
-            Ipv4Addr::new(a, b, c, d).into()
-        }
+    /// Returns the range that contains an address, or `None` if the prefix is too long.
+    fn around(address: IpAddr, prefix: u32) -> Option<Self> {
+        Some(Self(IpNet::new(address, prefix.try_into().ok()?).ok()?.trunc()))
     }
-
-    fn last(self) -> u128 {
-        self.first | host_bits(self.prefix)
-    }
-}
-
-fn host_bits(prefix: u32) -> u128 {
-    u128::MAX.checked_shr(prefix).unwrap_or(0)
 }
 
 impl From<IpAddr> for IpRange {
     fn from(address: IpAddr) -> Self {
-        match address {
-            IpAddr::V4(ip) => {
-                Self { is_v6: false, first: u128::from(ip.to_bits()) << 96, prefix: 32 }
-            }
-            IpAddr::V6(ip) => Self { is_v6: true, first: ip.to_bits(), prefix: 128 },
-        }
+        Self(address.into())
     }
 }
 
 impl FromStr for IpRange {
-    type Err = String;
+    type Err = InvalidRange;
 
-    fn from_str(text: &str) -> Result<Self, String> {
-        let range = text.trim().split_once('/').and_then(|(address, prefix)| {
-            let (host, prefix) =
-                (Self::from(address.parse::<IpAddr>().ok()?), prefix.parse().ok()?);
-            (host.prefix >= prefix).then(|| host.with_prefix(prefix))
+    /// Compat: like Go, and unlike `IpNet`'s parser, this rejects an address with leading zeros.
+    fn from_str(text: &str) -> Result<Self, InvalidRange> {
+        let parts = text.trim().split_once('/');
+        let range = parts.and_then(|(address, prefix)| {
+            Self::around(address.parse().ok()?, prefix.parse().ok()?)
         });
-        range.ok_or_else(|| format!("invalid CIDR address: {text}"))
+        range.ok_or_else(|| InvalidRange(text.to_owned()))
     }
 }
 
 impl fmt::Display for IpRange {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{}/{}", self.first_address(), self.prefix)
+        self.0.fmt(f)
     }
 }
 
@@ -120,7 +106,9 @@ mod tests {
         assert_eq!(found, [false, true, false, false, false]);
         assert_eq!(range("fd00::/64").next().unwrap().to_string(), "fd00:0:0:1::/64");
         assert_eq!(range("255.255.255.0/24").next(), None);
-        for invalid in ["", "10.0.0.0", "10.0.0.0/33", "::/129", "x/8", "10.0.0.0/-1"] {
+        for invalid in
+            ["", "10.0.0.0", "10.0.0.0/33", "::/129", "x/8", "10.0.0.0/-1", "010.0.0.0/8"]
+        {
             assert!(invalid.parse::<IpRange>().is_err(), "{invalid}");
         }
     }

@@ -6,6 +6,7 @@ use k8s_openapi::api::resource::v1::{
     DeviceRequestAllocationResult,
 };
 use kube::ResourceExt;
+use uuid::Uuid;
 
 use super::allocator::DeviceCandidate;
 use super::requests::ClaimRequests;
@@ -36,7 +37,7 @@ fn result(pick: &DeviceCandidate<'_>) -> DeviceRequestAllocationResult {
         tolerations: request.spec.tolerations.clone(),
         binding_conditions: device.spec().binding_conditions.clone(),
         binding_failure_conditions: device.spec().binding_failure_conditions.clone(),
-        share_id: device.is_shareable().then(random_uuid),
+        share_id: device.is_shareable().then(|| Uuid::new_v4().to_string()),
         consumed_capacity: device.is_shareable().then(|| share.clone()),
         skip_node_operations: None,
     }
@@ -107,9 +108,4 @@ fn add_missing(
             all.push(requirement.clone());
         }
     }
-}
-
-fn random_uuid() -> String {
-    let hex = format!("{:032x}", rand::random::<u128>());
-    format!("{}-{}-4{}-8{}-{}", &hex[..8], &hex[8..12], &hex[13..16], &hex[17..20], &hex[20..])
 }
