@@ -3,43 +3,43 @@
 use std::fmt;
 use std::net::Ipv4Addr;
 
+use ipnet::Ipv4Net;
+
 /// An IPv4 range.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Cidr {
-    base: u32,
-    bits: u32,
-}
+pub struct Cidr(Ipv4Net);
+
+/// A text that is not a range, or a range without room for a Service.
+#[derive(Debug, thiserror::Error)]
+#[error("{0:?} is not an IPv4 range such as 10.0.0.0/24")]
+pub struct InvalidCidr(String);
 
 impl Cidr {
     /// Parses `10.0.0.0/24`, or the first range of a list. *Errors*: it is invalid or too small.
-    pub fn parse(text: &str) -> Result<Self, String> {
-        let bad = || format!("{text:?} is not an IPv4 range such as 10.0.0.0/24");
+    pub fn parse(text: &str) -> Result<Self, InvalidCidr> {
         let first = text.split(',').next().unwrap_or_default().trim();
-        let (base, bits) = first.split_once('/').ok_or_else(bad)?;
-        let base: Ipv4Addr = base.parse().map_err(|_| bad())?;
-        let bits: u32 = bits.parse().map_err(|_| bad())?;
-        if !(1..=30).contains(&bits) {
-            return Err(bad());
-        }
-        let range = Self { base: 0, bits };
-        Ok(Self { base: u32::from(base) & !(range.size() - 1), ..range })
+        // Compat: like Go, and unlike `Ipv4Net`'s parser, this rejects leading zeros.
+        let network = first.split_once('/').and_then(|(address, prefix)| {
+            Ipv4Net::new(address.parse().ok()?, prefix.parse().ok()?).ok()
+        });
+        let network = network.filter(|network| (1..=30).contains(&network.prefix_len()));
+        network.map(|network| Self(network.trunc())).ok_or_else(|| InvalidCidr(text.to_owned()))
     }
 
     /// Addresses in the range, network and broadcast among them.
     fn size(self) -> u32 {
-        1 << (32 - self.bits)
+        self.0.hostmask().to_bits() + 1
     }
 
     /// The first address that can be used: that of the service `kubernetes`.
     #[must_use]
     pub fn first(self) -> Ipv4Addr {
-        Ipv4Addr::from(self.base + 1)
+        Ipv4Addr::from(self.0.network().to_bits() + 1)
     }
 
     /// Whether an address can be given to a service.
     pub(crate) fn holds(self, address: Ipv4Addr) -> bool {
-        let offset = u32::from(address).wrapping_sub(self.base);
-        (1..self.size() - 1).contains(&offset)
+        self.0.network() < address && address < self.0.broadcast()
     }
 
     /// Every address that can be allocated. Those outside the band for explicit requests come
@@ -53,13 +53,13 @@ impl Cidr {
         (0..free)
             .map(move |step| fixed + (start + step) % free)
             .chain(0..fixed)
-            .map(move |offset| Ipv4Addr::from(self.base + 1 + offset))
+            .map(move |offset| Ipv4Addr::from(self.first().to_bits() + offset))
     }
 }
 
 impl fmt::Display for Cidr {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{}/{}", Ipv4Addr::from(self.base), self.bits)
+        self.0.fmt(f)
     }
 }
 
@@ -87,7 +87,7 @@ mod tests {
             all.sort_unstable();
             all.dedup();
             assert_eq!(all.len(), count, "{text}");
-            assert_eq!(count, 2_usize.pow(32 - cidr.bits) - 2, "{text}");
+            assert_eq!(count, 2_usize.pow(32 - u32::from(cidr.0.prefix_len())) - 2, "{text}");
         }
         let cidr = Cidr::parse("10.0.0.0/24").expect("a range");
         for outside in ["10.0.0.0", "10.0.0.255", "10.0.1.1", "9.255.255.255"] {

@@ -54,7 +54,7 @@ mod tests;
 
 pub use behaviour::Behaviour;
 pub use catalogue::{Catalogue, PathTaken};
-pub use cidr::Cidr;
+pub use cidr::{Cidr, InvalidCidr};
 pub use custom::{CustomResource, CustomRules};
 pub use kind::{Conversion, Convert, Hooks, Kind, Kinds, NameRule, ObjectPart, Requester};
 pub use options::{
@@ -67,4 +67,4 @@ pub use request::{Body, Creation, Input, PatchKind, RequestContext, Target, Verb
 pub use rules::{DefaultPropagation, Generation, Grace, ResourceRule, Scale, StatusMetadata};
 pub use seams::{Clock, Entropy, Seams, SystemClock, SystemEntropy};
 pub use served_resource::{BodyType, ServedResource};
-pub use serving::{Registry, RegistryOptions};
+pub use serving::{Registry, RegistryError, RegistryOptions};

@@ -23,16 +23,8 @@ impl Seams {
 
     /// A random (version 4) uid.
     pub(crate) fn uid(&self) -> String {
-        let high = (self.entropy.next() & 0xffff_ffff_ffff_0fff) | 0x4000;
-        let low = (self.entropy.next() & 0x3fff_ffff_ffff_ffff) | 0x8000_0000_0000_0000;
-        format!(
-            "{:08x}-{:04x}-{:04x}-{:04x}-{:012x}",
-            high >> 32,
-            (high >> 16) & 0xffff,
-            high & 0xffff,
-            low >> 48,
-            low & 0xffff_ffff_ffff
-        )
+        let bits = u128::from(self.entropy.next()) << 64 | u128::from(self.entropy.next());
+        uuid::Builder::from_random_bytes(bits.to_be_bytes()).into_uuid().to_string()
     }
 
     /// A name that begins with `prefix`, which is cut where it would be too long.

@@ -10,7 +10,7 @@ use parking_lot::Mutex;
 use schema::types::Schema;
 
 use super::catalogue::{Catalogue, PathTaken};
-use super::cidr::Cidr;
+use super::cidr::{Cidr, InvalidCidr};
 use super::custom::{CustomResource, VersionStorage};
 use super::fields::{self, Author};
 use super::kind::Kinds;
@@ -58,6 +58,17 @@ pub struct Registry {
     restores: Restores,
 }
 
+/// A registry cannot be created.
+#[derive(Debug, thiserror::Error)]
+pub enum RegistryError {
+    /// Two resources of the schema have the same path.
+    #[error(transparent)]
+    Path(#[from] PathTaken),
+    /// The service address range is invalid.
+    #[error(transparent)]
+    ServiceRange(#[from] InvalidCidr),
+}
+
 impl std::fmt::Debug for Registry {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.debug_struct("Registry").field("catalogue", &self.catalogue).finish_non_exhaustive()
@@ -72,7 +83,7 @@ impl Registry {
         kinds: Kinds,
         storage: Arc<dyn Storage>,
         options: RegistryOptions,
-    ) -> Result<Arc<Self>, String> {
+    ) -> Result<Arc<Self>, RegistryError> {
         Self::of(Schema::builtin(), kinds, storage, options)
     }
 
@@ -84,8 +95,8 @@ impl Registry {
         kinds: Kinds,
         storage: Arc<dyn Storage>,
         options: RegistryOptions,
-    ) -> Result<Arc<Self>, String> {
-        let catalogue = Catalogue::built_in(schema, kinds).map_err(|taken| taken.to_string())?;
+    ) -> Result<Arc<Self>, RegistryError> {
+        let catalogue = Catalogue::built_in(schema, kinds)?;
         let addresses = match options.service_cidr.as_str() {
             "" => None,
             cidr => Some(Cidr::parse(cidr)?),

@@ -339,11 +339,7 @@ fn audit_id(headers: &HeaderMap) -> String {
     {
         return id.to_owned();
     }
-    let bits = rand::random::<u128>();
-    // Version 4, variant 1.
-    let bits = (bits & !(0xf << 76) & !(0x3 << 62)) | (0x4 << 76) | (0x2 << 62);
-    let hex = format!("{bits:032x}");
-    [&hex[..8], &hex[8..12], &hex[12..16], &hex[16..20], &hex[20..]].join("-")
+    uuid::Uuid::new_v4().to_string()
 }
 
 /// `timeout` of the query, as Go writes durations: no longer than ours.

@@ -265,7 +265,8 @@ pub async fn serve(options: Options, storage: Arc<dyn Storage>) -> Result<Server
     let certificates = identity.expiries(&options, &nodes);
     let issuer = Arc::new(Issuer::open(options.tokens.clone(), &identity.token_key)?);
     let rows = registry_options(&options, cidr, Arc::clone(&issuer));
-    let registry = Registry::new(KINDS, Arc::clone(&storage), rows).map_err(ServeError::Option)?;
+    let registry = Registry::new(KINDS, Arc::clone(&storage), rows)
+        .map_err(|error| ServeError::Option(error.to_string()))?;
     if options.simulated_metrics {
         crate::resources::metrics::serve(&registry);
     }

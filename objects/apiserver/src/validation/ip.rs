@@ -2,6 +2,8 @@
 
 use std::net::{IpAddr, Ipv4Addr};
 
+use ipnet::IpNet;
+
 use super::at::At;
 use crate::status::FieldErrors;
 
@@ -93,22 +95,16 @@ pub(crate) fn network(at: &At, errors: &mut FieldErrors) {
 }
 
 /// The network that a text says.
-pub(crate) fn parse_network(text: &str) -> Option<(IpAddr, u8)> {
+pub(crate) fn parse_network(text: &str) -> Option<IpNet> {
     let (address, bits) = text.split_once('/')?;
     let address = parse(address)?;
     let bits: u8 = bits.bytes().all(|byte| byte.is_ascii_digit()).then(|| bits.parse().ok())??;
-    let most = if address.is_ipv4() { 32 } else { 128 };
-    (bits <= most).then_some((address, bits))
+    IpNet::new(address, bits).ok()
 }
 
 /// Whether a network is a part of another, and not all of it.
-pub(crate) fn is_strictly_inside(inner: (IpAddr, u8), outer: (IpAddr, u8)) -> bool {
-    let bits = |address: IpAddr| match address {
-        IpAddr::V4(v4) => u128::from(u32::from(v4)) << 96,
-        IpAddr::V6(v6) => u128::from(v6),
-    };
-    let head = |address: IpAddr| bits(address).checked_shr(128 - u32::from(outer.1)).unwrap_or(0);
-    inner.0.is_ipv4() == outer.0.is_ipv4() && inner.1 > outer.1 && head(inner.0) == head(outer.0)
+pub(crate) fn is_strictly_inside(inner: IpNet, outer: IpNet) -> bool {
+    inner.prefix_len() > outer.prefix_len() && outer.contains(&inner)
 }
 
 #[cfg(test)]

@@ -135,7 +135,7 @@ fn create(node: &At, errors: &mut FieldErrors) {
     let families: Vec<bool> = networks
         .items()
         .filter_map(|network| ip::parse_network(network.text()))
-        .map(|(address, _)| address.is_ipv4())
+        .map(|network| network.addr().is_ipv4())
         .collect();
     if families.len() > 2 || (families.len() == 2 && families[0] == families[1]) {
         networks.invalid(errors, "may specify no more than one CIDR for each IP family");

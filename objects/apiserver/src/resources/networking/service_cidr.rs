@@ -44,7 +44,7 @@ fn networks(list: &At, errors: &mut FieldErrors) {
     let v4: Vec<bool> = list
         .items()
         .filter_map(|network| ip::parse_network(network.text()))
-        .map(|(address, _)| address.is_ipv4())
+        .map(|network| network.addr().is_ipv4())
         .collect();
     if v4.len() == 2 && v4[0] == v4[1] {
         let words = "may specify no more than one IP for each IP family, i.e 192.168.0.0/24 and \
