@@ -21,6 +21,7 @@ use super::state::Current;
 use super::strict;
 use super::update::{UpdatePart, UpdateSpec, UpdatedObject};
 use crate::status::Status;
+use crate::status::UnregisteredKind;
 
 /// The patches that custom objects take: they have no types to merge by.
 const OF_CUSTOM: [&str; 3] =
@@ -221,11 +222,7 @@ fn check_type(schema: &Schema, body: &BodyType, left: &Value) -> Result<(), Stri
         ));
     }
     let kind = if kind.is_empty() { body.kind } else { kind };
-    Err(format!(
-        "no kind {} is registered for version {} in scheme \"pkg/runtime/scheme.go:111\"",
-        crate::status::quoted(kind),
-        crate::status::quoted(version)
-    ))
+    Err(UnregisteredKind::new(kind, version).to_string())
 }
 
 /// The patched object as the real one shows it: metadata in the order of Go's fields.

@@ -8,6 +8,7 @@ use schema::Value;
 use schema::decode::{self, Limits};
 
 use super::pod_security::configuration::{self as pod_security, PodSecurityConfiguration};
+use crate::status::UnregisteredKind;
 use crate::status::quoted;
 
 const KIND: &str = "AdmissionConfiguration";
@@ -103,9 +104,7 @@ fn check_type(value: &Value, text: &str, versions: &[&str], kind: &str) -> Resul
     if its_kind == kind && versions.contains(&its_version) {
         return Ok(());
     }
-    let (kind, version) = (quoted(its_kind), quoted(its_version));
-    let scheme = "scheme \"pkg/runtime/scheme.go:111\"";
-    Err(format!("no kind {kind} is registered for version {version} in {scheme}"))
+    Err(UnregisteredKind::new(its_kind, its_version).to_string())
 }
 
 /// A member that is misspelt would switch a protection off.

@@ -12,6 +12,7 @@ use schema::{Value, typed};
 
 use super::limits::BODY_BYTES_MAX;
 use crate::registry::{BodyType, CustomRules, Input, fields, refusals};
+use crate::status::UnregisteredKind;
 use crate::status::{Reason, Status};
 
 /// The media types of objects in bodies.
@@ -25,8 +26,6 @@ pub(crate) enum Media {
 /// What the media types are called when another one comes.
 const ACCEPTED: [&str; 3] =
     ["application/json", "application/yaml", "application/vnd.kubernetes.protobuf"];
-/// How the real one names its table of kinds.
-const SCHEME: &str = "pkg/runtime/scheme.go:111";
 
 impl Media {
     /// Reads the `Content-Type`; JSON if it is missing. *Errors*: an unsupported media type.
@@ -219,10 +218,7 @@ fn check_kind(
         return Ok(());
     }
     if schema.kind(group, version, kind).is_none() {
-        let api_version = api_version(group, version);
-        let why = format!(
-            "no kind {kind:?} is registered for version {api_version:?} in scheme {SCHEME:?}"
-        );
+        let why = UnregisteredKind::new(kind, &api_version(group, version)).to_string();
         return Err(refused(kind, version, &why));
     }
     if (group, kind) != (wanted.group, wanted.kind) {
@@ -298,10 +294,7 @@ pub(crate) fn delete_options(
             "" => "meta.k8s.io/v1",
             text => text,
         };
-        let kind = &meta.kind;
-        return Err(bad(&format!(
-            "no kind {kind:?} is registered for version {version:?} in scheme {SCHEME:?}"
-        )));
+        return Err(bad(&UnregisteredKind::new(&meta.kind, version)));
     }
     if value.is_null() {
         return Ok(None);

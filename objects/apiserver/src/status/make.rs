@@ -125,8 +125,8 @@ impl Status {
 
     /// 400: the request makes no sense.
     #[must_use]
-    pub fn bad_request(message: impl Into<String>) -> Self {
-        Self::plain(400, Reason::BadRequest, message)
+    pub fn bad_request(message: impl std::fmt::Display) -> Self {
+        Self::plain(400, Reason::BadRequest, message.to_string())
     }
 
     /// 401: the client is not known. The sentence is the one the authentication filter writes.
@@ -254,13 +254,13 @@ impl Status {
     ///
     /// *Source*: apiserver `responsewriters.ErrorToAPIStatus` for errors that are no API status.
     #[must_use]
-    pub fn unknown(message: impl Into<String>) -> Self {
-        Self::plain(500, Reason::Unknown, message)
+    pub fn unknown(message: impl std::fmt::Display) -> Self {
+        Self::plain(500, Reason::Unknown, message.to_string())
     }
 
     /// 503: not now.
     #[must_use]
-    pub fn unavailable(message: impl Into<String>) -> Self {
-        Self::plain(503, Reason::ServiceUnavailable, message)
+    pub fn unavailable(message: impl std::fmt::Display) -> Self {
+        Self::plain(503, Reason::ServiceUnavailable, message.to_string())
     }
 }

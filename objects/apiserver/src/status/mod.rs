@@ -18,6 +18,28 @@ pub(crate) use quote::json_html;
 pub use quote::quoted;
 pub use write::success;
 
+/// A document names a kind and version that its reader does not know.
+///
+/// Compat: kube-apiserver names its table of kinds after the line of Go that creates the table.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+#[error(
+    "no kind {} is registered for version {} in scheme \"pkg/runtime/scheme.go:111\"",
+    quoted(.kind),
+    quoted(.api_version)
+)]
+pub struct UnregisteredKind {
+    kind: String,
+    api_version: String,
+}
+
+impl UnregisteredKind {
+    /// Creates the error from the `kind` and `apiVersion` of the document.
+    #[must_use]
+    pub fn new(kind: &str, api_version: &str) -> Self {
+        Self { kind: kind.to_owned(), api_version: api_version.to_owned() }
+    }
+}
+
 /// Why the API refuses, as a word that clients switch on.
 ///
 /// *Source*: apimachinery `metav1.StatusReason`.

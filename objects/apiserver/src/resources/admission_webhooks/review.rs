@@ -12,6 +12,7 @@ use serde_json::json;
 use super::webhook::ReviewVersion;
 use crate::registry::ServedResource;
 use crate::resources::admission_request::{AdmissionRequest, bounded_warnings};
+use crate::status::UnregisteredKind;
 use crate::status::quoted;
 
 const KIND: &str = "AdmissionReview";
@@ -79,9 +80,7 @@ fn decoded(bytes: &[u8], media: &str, version: ReviewVersion) -> Result<Value, S
     let (kind, api_version) = (or(said.kind, KIND), or(said.api_version, wanted));
     let is_known = ReviewVersion::ALL.iter().any(|known| known.api_version() == api_version);
     if kind != KIND || !is_known {
-        let (kind, version) = (quoted(&kind), quoted(&api_version));
-        let scheme = "scheme \"pkg/runtime/scheme.go:111\"";
-        return Err(format!("no kind {kind} is registered for version {version} in {scheme}"));
+        return Err(UnregisteredKind::new(&kind, &api_version).to_string());
     }
     if api_version != wanted {
         let short = |version: &str| version.rsplit('/').next().unwrap_or_default().to_owned();
