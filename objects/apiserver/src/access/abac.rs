@@ -4,6 +4,7 @@
 //! read at the start alone.
 
 use std::path::Path;
+use std::path::PathBuf;
 
 use async_trait::async_trait;
 use schema::Value;
@@ -24,6 +25,26 @@ const READING: [&str; 3] = ["get", "list", "watch"];
 #[derive(Debug, Default)]
 pub struct AbacPolicies(Vec<AbacPolicy>);
 
+/// A policy file cannot be used.
+#[derive(Debug, thiserror::Error)]
+#[allow(missing_docs, reason = "the messages describe the variants")]
+pub enum AbacError {
+    #[error("open {}: {error}", .path.display())]
+    Open { path: PathBuf, error: std::io::Error },
+    #[error("error reading policy file {}, line {number}: {line}: {error}", .path.display())]
+    Line { path: PathBuf, number: usize, line: String, error: InvalidPolicy },
+}
+
+/// A line of a policy file is not a policy.
+#[derive(Debug, thiserror::Error)]
+#[allow(missing_docs, reason = "the messages describe the variants")]
+pub enum InvalidPolicy {
+    #[error(transparent)]
+    Json(#[from] serde_json::Error),
+    #[error("no kind {} is registered for version {}", quoted(.kind), quoted(.version))]
+    Kind { kind: String, version: String },
+}
+
 /// One policy. An empty string matches nothing, `*` everything.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
@@ -39,17 +60,17 @@ struct AbacPolicy {
 
 impl AbacPolicies {
     /// Reads the file.
-    ///
-    /// *Errors*: a message for the user.
-    pub fn read(path: &Path) -> Result<Self, String> {
-        let shown = path.display();
-        let text =
-            std::fs::read_to_string(path).map_err(|error| format!("open {shown}: {error}"))?;
+    pub fn read(path: &Path) -> Result<Self, AbacError> {
+        let text = std::fs::read_to_string(path)
+            .map_err(|error| AbacError::Open { path: path.to_owned(), error })?;
         let is_policy = |line: &str| !line.is_empty() && !line.starts_with('#');
         let lines = text.lines().enumerate().filter(|(_, line)| is_policy(line.trim()));
         let policies = lines.map(|(at, line)| {
-            AbacPolicy::read(line).map_err(|why| {
-                format!("error reading policy file {shown}, line {}: {line}: {why}", at + 1)
+            AbacPolicy::read(line).map_err(|error| AbacError::Line {
+                path: path.to_owned(),
+                number: at + 1,
+                line: line.to_owned(),
+                error,
             })
         });
         policies.collect::<Result<_, _>>().map(Self)
@@ -57,18 +78,17 @@ impl AbacPolicies {
 }
 
 impl AbacPolicy {
-    fn read(line: &str) -> Result<Self, String> {
-        let value: Value = serde_json::from_str(line).map_err(|error| error.to_string())?;
+    fn read(line: &str) -> Result<Self, InvalidPolicy> {
+        let value: Value = serde_json::from_str(line)?;
         let (version, kind) = (&value["apiVersion"], &value["kind"]);
         if version == VERSION && kind == KIND {
             let spec = AbacPolicy::deserialize(&value["spec"]);
-            return spec.map(Self::with_everybody).map_err(|error| error.to_string());
+            return Ok(spec?.with_everybody());
         }
-        if version.is_string() && kind.is_string() {
-            let [kind, version] = [kind, version].map(|it| quoted(it.as_str().unwrap_or_default()));
-            return Err(format!("no kind {kind} is registered for version {version}"));
+        if let (Some(version), Some(kind)) = (version.as_str(), kind.as_str()) {
+            return Err(InvalidPolicy::Kind { kind: kind.to_owned(), version: version.to_owned() });
         }
-        let old = AbacPolicy::deserialize(&value).map_err(|error| error.to_string())?;
+        let old = AbacPolicy::deserialize(&value)?;
         Ok(old.before_versions())
     }
 
@@ -174,7 +194,7 @@ mod tests {
         let folder = tempfile::tempdir().expect("a folder");
         let path = folder.path().join("policies");
         std::fs::write(&path, text).expect("written");
-        let read = AbacPolicies::read(&path);
+        let read = AbacPolicies::read(&path).map_err(|error| error.to_string());
         read.map_err(|why| why.replace(&path.display().to_string(), "FILE"))
     }
 

@@ -13,7 +13,7 @@ use std::io::{self, Write};
 use std::time::Duration;
 
 pub use annotations::Annotations;
-pub use policy::AuditPolicy;
+pub use policy::{AuditPolicy, AuditPolicyError};
 pub(crate) use record::{AnswerFacts, AuditedBody, Record, RequestHead};
 pub(crate) use subject::{AuditSubject, AuditedObject};
 pub use writer::AuditMode;

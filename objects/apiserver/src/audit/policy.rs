@@ -4,7 +4,7 @@
 //! Compat: `audit.k8s.io/v1` Policy, and kube-apiserver's words for what is wrong in one.
 
 use schema::Value;
-use schema::decode::{self, Limits};
+use schema::decode::{self, DecodeError, Limits};
 use serde::Deserialize;
 
 use super::subject::AuditSubject;
@@ -71,6 +71,24 @@ pub struct AuditPolicy {
     rules: Vec<(PolicyRule, Scope)>,
 }
 
+/// A policy file cannot be used.
+#[derive(Debug, thiserror::Error)]
+#[allow(missing_docs, reason = "the messages describe the variants")]
+pub enum AuditPolicyError {
+    #[error("failed decoding: {0}")]
+    Syntax(DecodeError),
+    #[error("unknown group version field {version}, Kind={kind} in policy")]
+    Kind { version: Value, kind: Value },
+    #[error("failed decoding: unknown field \"{0}\"")]
+    UnknownField(String),
+    #[error("failed decoding: {0}")]
+    FieldType(serde_json::Error),
+    #[error("{}", .0.aggregate().unwrap_or_default())]
+    Invalid(FieldErrors),
+    #[error("loaded illegal policy with 0 rules")]
+    NoRules,
+}
+
 #[derive(Debug, Default, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
 struct PolicyFile {
@@ -122,20 +140,17 @@ const MEMBERS: [&[&str]; 3] = [
 
 impl AuditPolicy {
     /// Reads a policy, YAML or JSON.
-    ///
-    /// *Errors*: a message for the user.
-    pub fn parse(text: &str) -> Result<Self, String> {
+    pub fn parse(text: &str) -> Result<Self, AuditPolicyError> {
         let decoded = decode::yaml(text.as_bytes(), Limits::default());
-        let value = decoded.map_err(|error| format!("failed decoding: {error}"))?.value;
+        let value = decoded.map_err(AuditPolicyError::Syntax)?.value;
         let (version, kind) = (&value["apiVersion"], &value["kind"]);
         if version != "audit.k8s.io/v1" || kind != "Policy" {
-            return Err(format!("unknown group version field {version}, Kind={kind} in policy"));
+            return Err(AuditPolicyError::Kind { version: version.clone(), kind: kind.clone() });
         }
         if let Some(unknown) = unknown_member(&value) {
-            return Err(format!("failed decoding: unknown field \"{unknown}\""));
+            return Err(AuditPolicyError::UnknownField(unknown));
         }
-        let file =
-            PolicyFile::deserialize(value).map_err(|error| format!("failed decoding: {error}"))?;
+        let file = PolicyFile::deserialize(value).map_err(AuditPolicyError::FieldType)?;
         let mut errors = FieldErrors::new();
         let omitted = stages(&file.omit_stages, &FieldPath::new("omitStages"), &mut errors);
         let mut rules = Vec::new();
@@ -152,11 +167,10 @@ impl AuditPolicy {
             };
             rules.push((rule, scope));
         }
-        match errors.aggregate() {
-            Some(text) => Err(text),
-            None if rules.is_empty() => Err("loaded illegal policy with 0 rules".to_owned()),
-            None => Ok(AuditPolicy { rules }),
+        if !errors.is_empty() {
+            return Err(AuditPolicyError::Invalid(errors));
         }
+        if rules.is_empty() { Err(AuditPolicyError::NoRules) } else { Ok(AuditPolicy { rules }) }
     }
 
     /// What is recorded of a request; nothing where no rule matches.
@@ -393,7 +407,7 @@ mod tests {
             ("{", "failed decoding"),
         ];
         for (text, fault) in table {
-            let error = AuditPolicy::parse(text).expect_err(text);
+            let error = AuditPolicy::parse(text).expect_err(text).to_string();
             assert!(error.contains(fault), "{text}: {error}");
         }
     }

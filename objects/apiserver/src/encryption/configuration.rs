@@ -5,12 +5,13 @@
 
 use std::collections::HashSet;
 use std::path::Path;
+use std::path::PathBuf;
 use std::sync::Arc;
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use schema::Value;
-use schema::decode::{self, Limits};
+use schema::decode::{self, DecodeError, Limits};
 
 use super::cipher::Cipher;
 use super::kms::{KmsProvider, settings};
@@ -30,6 +31,38 @@ pub struct EncryptionConfiguration {
     pub(super) rules: Rules,
 }
 
+/// A configuration file cannot be used.
+#[derive(Debug, thiserror::Error)]
+#[allow(missing_docs, reason = "the messages describe the variants")]
+pub enum EncryptionFileError {
+    #[error("error opening encryption provider configuration file \"{}\": {error}", .path.display())]
+    Open { path: PathBuf, error: std::io::Error },
+    #[error("error while parsing file: {0}")]
+    Parse(InvalidEncryption),
+}
+
+/// A text is not a valid configuration.
+#[derive(Debug, thiserror::Error)]
+#[allow(missing_docs, reason = "the messages describe the variants")]
+pub enum InvalidEncryption {
+    #[error(transparent)]
+    Syntax(#[from] DecodeError),
+    #[error("Object '{0}' is missing: it must be {KIND} of {API_VERSION}")]
+    MissingType(&'static str),
+    #[error(
+        "no kind {} is registered for version {}: use {KIND} of {API_VERSION}",
+        quoted(.kind),
+        quoted(.version)
+    )]
+    Kind { kind: String, version: String },
+    #[error("strict decoding error: unknown field {}", quoted(.0))]
+    UnknownField(String),
+    #[error("{}", .0.aggregate().unwrap_or_default())]
+    Fields(FieldErrors),
+    #[error("resource {} is masked by earlier rule {}", quoted(.resource), quoted(.earlier))]
+    Masked { resource: String, earlier: String },
+}
+
 impl std::fmt::Debug for EncryptionConfiguration {
     /// Without the text, which has the keys.
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
@@ -41,52 +74,43 @@ impl std::fmt::Debug for EncryptionConfiguration {
 
 impl EncryptionConfiguration {
     /// Reads a file.
-    ///
-    /// *Errors*: a message for the user.
-    pub fn read(path: &Path) -> Result<Self, String> {
-        let shown = path.display();
-        let text = std::fs::read_to_string(path).map_err(|error| {
-            format!("error opening encryption provider configuration file \"{shown}\": {error}")
-        })?;
-        Self::parse(&text).map_err(|why| format!("error while parsing file: {why}"))
+    pub fn read(path: &Path) -> Result<Self, EncryptionFileError> {
+        let text = std::fs::read_to_string(path)
+            .map_err(|error| EncryptionFileError::Open { path: path.to_owned(), error })?;
+        Self::parse(&text).map_err(EncryptionFileError::Parse)
     }
 
-    pub(crate) fn parse(text: &str) -> Result<Self, String> {
-        let decoded = decode::yaml(text.as_bytes(), Limits::default());
-        let value = decoded.map_err(|error| error.to_string())?.value;
+    pub(crate) fn parse(text: &str) -> Result<Self, InvalidEncryption> {
+        let value = decode::yaml(text.as_bytes(), Limits::default())?.value;
         check_type(&value)?;
         check_members(&value, "", &["apiVersion", "kind", "resources"])?;
         let mut errors = FieldErrors::new();
         entries(&At::root(&value).at("resources"), &mut errors);
-        if let Some(text) = errors.aggregate() {
-            return Err(text);
+        if !errors.is_empty() {
+            return Err(InvalidEncryption::Fields(errors));
         }
         Ok(Self { text: text.to_owned(), rules: rules(&value)? })
     }
 }
 
-fn check_type(value: &Value) -> Result<(), String> {
+fn check_type(value: &Value) -> Result<(), InvalidEncryption> {
     let [version, kind] = ["apiVersion", "kind"].map(|it| value[it].as_str().unwrap_or_default());
     if (version, kind) == (API_VERSION, KIND) {
         return Ok(());
     }
     for (name, given) in [("Kind", kind), ("apiVersion", version)] {
         if given.is_empty() {
-            return Err(format!("Object '{name}' is missing: it must be {KIND} of {API_VERSION}"));
+            return Err(InvalidEncryption::MissingType(name));
         }
     }
-    let (kind, version) = (quoted(kind), quoted(version));
-    Err(format!("no kind {kind} is registered for version {version}: use {KIND} of {API_VERSION}"))
+    Err(InvalidEncryption::Kind { kind: kind.to_owned(), version: version.to_owned() })
 }
 
 /// A member that is misspelt would leave something unsealed.
-fn check_members(value: &Value, place: &str, known: &[&str]) -> Result<(), String> {
+fn check_members(value: &Value, place: &str, known: &[&str]) -> Result<(), InvalidEncryption> {
     let mut members = value.as_object().into_iter().flat_map(|map| map.keys());
     match members.find(|name| !known.contains(&name.as_str())) {
-        Some(odd) => {
-            let odd = quoted(&format!("{place}{odd}"));
-            Err(format!("strict decoding error: unknown field {odd}"))
-        }
+        Some(odd) => Err(InvalidEncryption::UnknownField(format!("{place}{odd}"))),
         None => Ok(()),
     }
 }
@@ -210,7 +234,7 @@ fn key(key: &At, lengths: &[usize], errors: &mut FieldErrors) {
 /// The rules of a valid configuration.
 ///
 /// *Errors*: an entry that an earlier one masks, or an unknown field.
-fn rules(value: &Value) -> Result<Rules, String> {
+fn rules(value: &Value) -> Result<Rules, InvalidEncryption> {
     let mut rules = Rules::default();
     for (at, entry) in value["resources"].as_array().into_iter().flatten().enumerate() {
         check_members(entry, &format!("resources[{at}]."), &["resources", "providers"])?;
@@ -219,8 +243,8 @@ fn rules(value: &Value) -> Result<Rules, String> {
             let resource = GroupResource::read(name);
             for earlier in [GroupResource::all_of(&resource.group), GroupResource::all_of("*")] {
                 if rules.providers.contains_key(&earlier) {
-                    let (name, earlier) = (quoted(name), quoted(&written(&earlier)));
-                    return Err(format!("resource {name} is masked by earlier rule {earlier}"));
+                    let (resource, earlier) = (name.to_owned(), written(&earlier));
+                    return Err(InvalidEncryption::Masked { resource, earlier });
                 }
             }
             let place = format!("resources[{at}].providers");
@@ -235,7 +259,11 @@ fn written(resource: &GroupResource) -> String {
     format!("{}.{}", resource.resource, resource.group)
 }
 
-fn providers(list: &Value, place: &str, rules: &mut Rules) -> Result<Vec<Provider>, String> {
+fn providers(
+    list: &Value,
+    place: &str,
+    rules: &mut Rules,
+) -> Result<Vec<Provider>, InvalidEncryption> {
     let mut providers = Vec::new();
     for (at, provider) in list.as_array().into_iter().flatten().enumerate() {
         check_members(provider, &format!("{place}[{at}]."), &PROVIDERS)?;
@@ -273,7 +301,9 @@ mod tests {
 
     fn fault(resources: &str) -> String {
         let text = format!("apiVersion: {API_VERSION}\nkind: {KIND}\nresources: {resources}\n");
-        EncryptionConfiguration::parse(&text).map(|_| String::new()).unwrap_or_else(|fault| fault)
+        EncryptionConfiguration::parse(&text)
+            .map(|_| String::new())
+            .unwrap_or_else(|error| error.to_string())
     }
 
     const KEY: &str = "{name: a, secret: MDEyMzQ1Njc4OWFiY2RlZg==}";

@@ -14,5 +14,5 @@ mod kms;
 mod rules;
 mod storage;
 
-pub use configuration::EncryptionConfiguration;
+pub use configuration::{EncryptionConfiguration, EncryptionFileError, InvalidEncryption};
 pub use storage::{EncryptedStorage, StoreFolder};

@@ -181,7 +181,7 @@ impl EncryptedStorage {
                     tracing::info!(%path, "the encryption configuration changed");
                 }
                 Err(error) => {
-                    tracing::error!(%path, error, "the new encryption configuration is not valid");
+                    tracing::error!(%path, error = error.to_string(), "the new encryption configuration is not valid");
                 }
             }
             known = text;

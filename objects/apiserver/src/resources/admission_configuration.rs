@@ -3,11 +3,14 @@
 //! Compat: `--admission-control-config-file`, with kube-apiserver's words for what is wrong in it.
 
 use std::path::Path;
+use std::path::PathBuf;
 
 use schema::Value;
-use schema::decode::{self, Limits};
+use schema::decode::{self, DecodeError, Limits};
 
-use super::pod_security::configuration::{self as pod_security, PodSecurityConfiguration};
+use super::pod_security::configuration::{
+    self as pod_security, InvalidPodSecurity, PodSecurityConfiguration,
+};
 use crate::status::UnregisteredKind;
 use crate::status::quoted;
 
@@ -24,16 +27,47 @@ pub struct AdmissionConfiguration {
     pub not_read: Vec<String>,
 }
 
+/// The admission configuration cannot be used.
+#[derive(Debug, thiserror::Error)]
+#[allow(missing_docs, reason = "the messages describe the variants")]
+pub enum AdmissionFileError {
+    #[error("failed to read plugin config: {0}")]
+    File(InvalidDocument),
+    #[error("couldn't init admission plugin \"PodSecurity\": {0}")]
+    PodSecurityFile(InvalidDocument),
+    #[error("failed to initialize admission plugin \"PodSecurity\": {0}")]
+    PodSecurity(InvalidPodSecurity),
+}
+
+/// The main file, or the configuration of one plugin, cannot be read as its kind.
+#[derive(Debug, thiserror::Error)]
+#[allow(missing_docs, reason = "the messages describe the variants")]
+pub enum InvalidDocument {
+    #[error(
+        "unable to read admission control configuration from {} [{error}]",
+        quoted(&.path.to_string_lossy())
+    )]
+    Open { path: PathBuf, error: std::io::Error },
+    #[error("cannot read {}: {error}", .path.display())]
+    OpenPluginFile { path: PathBuf, error: std::io::Error },
+    #[error(transparent)]
+    Syntax(#[from] DecodeError),
+    #[error("Object '{field}' is missing in '{text}'")]
+    MissingType { field: &'static str, text: String },
+    #[error(transparent)]
+    Kind(#[from] UnregisteredKind),
+    #[error("strict decoding error: unknown field {}", quoted(.0))]
+    UnknownField(String),
+    #[error("{0} must be text: put it in quotes")]
+    NotText(String),
+}
+
 impl AdmissionConfiguration {
     /// Reads the file, and those that it names.
-    ///
-    /// *Errors*: a message for the user.
-    pub fn read(path: &Path) -> Result<Self, String> {
-        let in_file = |why: String| format!("failed to read plugin config: {why}");
-        let text = std::fs::read_to_string(path).map_err(|error| {
-            let path = quoted(&path.display().to_string());
-            in_file(format!("unable to read admission control configuration from {path} [{error}]"))
-        })?;
+    pub fn read(path: &Path) -> Result<Self, AdmissionFileError> {
+        let in_file = AdmissionFileError::File;
+        let text = std::fs::read_to_string(path)
+            .map_err(|error| in_file(InvalidDocument::Open { path: path.to_owned(), error }))?;
         let value = decoded(&text).map_err(in_file)?;
         check_type(&value, &text, &VERSIONS, KIND).map_err(in_file)?;
         check_members(&value, &MEMBERS).map_err(in_file)?;
@@ -42,11 +76,11 @@ impl AdmissionConfiguration {
         for (at, plugin) in value["plugins"].as_array().into_iter().flatten().enumerate() {
             let mut members = plugin.as_object().into_iter().flat_map(|map| map.keys());
             if let Some(odd) = members.find(|name| !PLUGIN_MEMBERS.contains(&name.as_str())) {
-                return Err(in_file(unknown_field(&format!("plugins[{at}].{odd}"))));
+                return Err(in_file(InvalidDocument::UnknownField(format!("plugins[{at}].{odd}"))));
             }
             let is_text = |member: &&str| plugin[*member].is_null() || plugin[*member].is_string();
             if let Some(odd) = ["name", "path"].iter().find(|member| !is_text(member)) {
-                return Err(in_file(format!("plugins[{at}].{odd} must be text: put it in quotes")));
+                return Err(in_file(InvalidDocument::NotText(format!("plugins[{at}].{odd}"))));
             }
             let name = plugin["name"].as_str().unwrap_or_default();
             // Compat: the first entry of a plugin counts.
@@ -58,7 +92,7 @@ impl AdmissionConfiguration {
         Ok(read)
     }
 
-    fn take(&mut self, name: &str, plugin: &Value, file: &Path) -> Result<(), String> {
+    fn take(&mut self, name: &str, plugin: &Value, file: &Path) -> Result<(), AdmissionFileError> {
         let (own, path) = (&plugin["configuration"], plugin["path"].as_str().unwrap_or_default());
         if own.is_null() && path.is_empty() {
             return Ok(());
@@ -67,12 +101,11 @@ impl AdmissionConfiguration {
             self.not_read.push(name.to_owned());
             return Ok(());
         }
-        let failed =
-            |why: String| format!("couldn't init admission plugin {}: {why}", quoted(name));
+        let failed = AdmissionFileError::PodSecurityFile;
         let (value, text) = if own.is_null() {
             let path = file.parent().unwrap_or(Path::new("")).join(path);
             let text = std::fs::read_to_string(&path)
-                .map_err(|error| failed(format!("cannot read {}: {error}", path.display())))?;
+                .map_err(|error| failed(InvalidDocument::OpenPluginFile { path, error }))?;
             (decoded(&text).map_err(failed)?, text)
         } else {
             (own.clone(), own.to_string())
@@ -82,45 +115,48 @@ impl AdmissionConfiguration {
         let versions = versions.each_ref().map(String::as_str);
         check_type(&value, &text, &versions, pod_security::KIND).map_err(failed)?;
         check_members(&value, &pod_security::MEMBERS).map_err(failed)?;
-        let failed = |why| format!("failed to initialize admission plugin {}: {why}", quoted(name));
-        self.pod_security = PodSecurityConfiguration::read(&value).map_err(failed)?;
+        self.pod_security =
+            PodSecurityConfiguration::read(&value).map_err(AdmissionFileError::PodSecurity)?;
         Ok(())
     }
 }
 
-fn decoded(text: &str) -> Result<Value, String> {
-    let decoded = decode::yaml(text.as_bytes(), Limits::default());
-    decoded.map(|decoded| decoded.value).map_err(|error| error.to_string())
+fn decoded(text: &str) -> Result<Value, InvalidDocument> {
+    Ok(decode::yaml(text.as_bytes(), Limits::default())?.value)
 }
 
-fn check_type(value: &Value, text: &str, versions: &[&str], kind: &str) -> Result<(), String> {
+fn check_type(
+    value: &Value,
+    text: &str,
+    versions: &[&str],
+    kind: &str,
+) -> Result<(), InvalidDocument> {
     let given = |name: &str| value[name].as_str().unwrap_or_default();
     let (its_version, its_kind) = (given("apiVersion"), given("kind"));
     for (what, given) in [("Kind", its_kind), ("apiVersion", its_version)] {
         if given.is_empty() {
-            return Err(format!("Object '{what}' is missing in '{}'", text.trim_end()));
+            return Err(InvalidDocument::MissingType {
+                field: what,
+                text: text.trim_end().to_owned(),
+            });
         }
     }
     if its_kind == kind && versions.contains(&its_version) {
         return Ok(());
     }
-    Err(UnregisteredKind::new(its_kind, its_version).to_string())
+    Err(UnregisteredKind::new(its_kind, its_version).into())
 }
 
 /// A member that is misspelt would switch a protection off.
-fn check_members(value: &Value, known: &[(&str, &[&str])]) -> Result<(), String> {
+fn check_members(value: &Value, known: &[(&str, &[&str])]) -> Result<(), InvalidDocument> {
     for (place, names) in known {
         let (object, dot) = if place.is_empty() { (value, "") } else { (&value[*place], ".") };
         let mut members = object.as_object().into_iter().flat_map(|map| map.keys());
         if let Some(odd) = members.find(|name| !names.contains(&name.as_str())) {
-            return Err(unknown_field(&format!("{place}{dot}{odd}")));
+            return Err(InvalidDocument::UnknownField(format!("{place}{dot}{odd}")));
         }
     }
     Ok(())
-}
-
-fn unknown_field(path: &str) -> String {
-    format!("strict decoding error: unknown field {}", quoted(path))
 }
 
 #[cfg(test)]
@@ -136,7 +172,7 @@ mod tests {
         std::fs::write(folder.path().join("own"), own).expect("written");
         let path = folder.path().join("file");
         std::fs::write(&path, text).expect("written");
-        AdmissionConfiguration::read(&path)
+        AdmissionConfiguration::read(&path).map_err(|error| error.to_string())
     }
 
     #[test]

@@ -33,4 +33,4 @@ pub use front_proxy::FrontProxyOptions;
 pub use kubelets::KubeletOptions;
 pub use local_store::in_process;
 pub use server::{Options, ServeError, Server, serve};
-pub use tls_limits::TlsLimits;
+pub use tls_limits::{TlsLimits, TlsLimitsError};

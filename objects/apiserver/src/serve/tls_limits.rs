@@ -34,16 +34,26 @@ const NEVER_OFFERED: [&str; 16] = [
     "TLS_ECDHE_RSA_WITH_AES_256_CBC_SHA",
 ];
 
+/// A flag names something that TLS does not have.
+#[derive(Debug, PartialEq, Eq, thiserror::Error)]
+#[allow(missing_docs, reason = "the messages describe the variants")]
+pub enum TlsLimitsError {
+    #[error("unknown tls version {0:?}")]
+    Version(String),
+    #[error("Cipher suite {0} not supported or doesn't exist")]
+    CipherSuite(String),
+}
+
 impl TlsLimits {
     /// Reads kube-apiserver's `--tls-min-version` and `--tls-cipher-suites`; both may be empty.
     ///
     /// *Errors*: an unknown name, in its words.
-    pub fn read(version_min: &str, suites: &[String]) -> Result<Self, String> {
+    pub fn read(version_min: &str, suites: &[String]) -> Result<Self, TlsLimitsError> {
         let only_tls_13 = match version_min {
             // The two oldest versions are accepted as values, but the minimum stays 1.2.
             "" | "VersionTLS10" | "VersionTLS11" | "VersionTLS12" => false,
             "VersionTLS13" => true,
-            other => return Err(format!("unknown tls version {other:?}")),
+            other => return Err(TlsLimitsError::Version(other.to_owned())),
         };
         let offered: Vec<String> = aws_lc_rs::DEFAULT_CIPHER_SUITES.iter().map(name_of).collect();
         let mut chosen = Vec::new();
@@ -55,7 +65,7 @@ impl TlsLimits {
                 other => other.to_owned(),
             };
             if !offered.contains(&whole) && !NEVER_OFFERED.contains(&whole.as_str()) {
-                return Err(format!("Cipher suite {name} not supported or doesn't exist"));
+                return Err(TlsLimitsError::CipherSuite(name.clone()));
             }
             chosen.push(whole);
         }
@@ -91,7 +101,7 @@ mod tests {
 
     fn read(version_min: &str, suites: &[&str]) -> Result<TlsLimits, String> {
         let suites: Vec<String> = suites.iter().map(|name| (*name).to_owned()).collect();
-        TlsLimits::read(version_min, &suites)
+        TlsLimits::read(version_min, &suites).map_err(|error| error.to_string())
     }
 
     #[test]

@@ -38,11 +38,21 @@ pub(super) struct Exemptions {
     pub(super) runtime_classes: Vec<String>,
 }
 
+/// The configuration of PodSecurity is invalid. Compat: the messages are kube-apiserver's.
+#[derive(Debug, thiserror::Error)]
+#[allow(missing_docs, reason = "the messages describe the variants")]
+pub enum InvalidPodSecurity {
+    #[error("PodSecurity configuration error: {0}")]
+    Defaults(String),
+    #[error(transparent)]
+    FieldType(#[from] serde_json::Error),
+    #[error("PodSecurity invalid: {}", .0.aggregate().unwrap_or_default())]
+    Exemptions(FieldErrors),
+}
+
 impl PodSecurityConfiguration {
     /// Reads a configuration whose members are known.
-    ///
-    /// *Errors*: a message for the user, in kube-apiserver's words.
-    pub(in crate::resources) fn read(value: &Value) -> Result<Self, String> {
+    pub(in crate::resources) fn read(value: &Value) -> Result<Self, InvalidPodSecurity> {
         let mut faults = Vec::new();
         let defaults = &value["defaults"];
         let mut standard = |name: &str| {
@@ -69,16 +79,17 @@ impl PodSecurityConfiguration {
             warn: standard("warn"),
         };
         if let Some(text) = aggregated(faults) {
-            return Err(format!("PodSecurity configuration error: {text}"));
+            return Err(InvalidPodSecurity::Defaults(text));
         }
         let exemptions = match &value["exemptions"] {
             Value::Null => Exemptions::default(),
-            given => Exemptions::deserialize(given).map_err(|error| error.to_string())?,
+            given => Exemptions::deserialize(given)?,
         };
-        match exemptions.errors().aggregate() {
-            Some(text) => Err(format!("PodSecurity invalid: {text}")),
-            None => Ok(Self { defaults, exemptions }),
+        let errors = exemptions.errors();
+        if !errors.is_empty() {
+            return Err(InvalidPodSecurity::Exemptions(errors));
         }
+        Ok(Self { defaults, exemptions })
     }
 }
 

@@ -80,29 +80,42 @@ pub(super) enum StoreDialer {
     Unix(PathBuf),
 }
 
+/// The URL of an endpoint cannot be dialled.
+#[derive(Debug, thiserror::Error)]
+pub(super) enum InvalidEndpoint {
+    #[error("the scheme must be http, https or unix")]
+    Scheme,
+    #[error("it has no {0}")]
+    Missing(&'static str),
+    #[error(transparent)]
+    Uri(#[from] http::uri::InvalidUri),
+    #[error(transparent)]
+    Host(#[from] rustls::pki_types::InvalidDnsNameError),
+}
+
 impl StoreDialer {
     /// The dialer of an endpoint, and the URI to call it with. That always says `http`: tonic would
     /// add TLS of its own to `https`.
     ///
     /// *Errors*: why the text is not an endpoint.
-    pub(super) fn parse(text: &str, tls: &EtcdTls) -> Result<(Self, Uri), String> {
+    pub(super) fn parse(text: &str, tls: &EtcdTls) -> Result<(Self, Uri), InvalidEndpoint> {
         // Compat: without a scheme, etcd's client uses TLS if it has files for it.
         let implied = if tls.has_files() { "https" } else { "http" };
         let (scheme, rest) = text.split_once("://").unwrap_or((implied, text));
         match scheme {
-            "unix" if rest.is_empty() => return Err("it has no path".to_owned()),
+            "unix" if rest.is_empty() => return Err(InvalidEndpoint::Missing("path")),
             "unix" => return Ok((Self::Unix(rest.into()), Uri::from_static("http://localhost"))),
             "http" | "https" => {}
-            _ => return Err("the scheme must be http, https or unix".to_owned()),
+            _ => return Err(InvalidEndpoint::Scheme),
         }
-        let uri = format!("http://{rest}").parse::<Uri>().map_err(|error| error.to_string())?;
-        let host = uri.host().filter(|host| !host.is_empty()).ok_or("it has no host")?;
+        let uri = format!("http://{rest}").parse::<Uri>()?;
+        let host =
+            uri.host().filter(|host| !host.is_empty()).ok_or(InvalidEndpoint::Missing("host"))?;
         if scheme == "http" {
             return Ok((Self::Tcp, uri));
         }
-        uri.port_u16().ok_or("it has no port")?;
-        let name = ServerName::try_from(host.trim_matches(['[', ']']).to_owned())
-            .map_err(|error| error.to_string())?;
+        uri.port_u16().ok_or(InvalidEndpoint::Missing("port"))?;
+        let name = ServerName::try_from(host.trim_matches(['[', ']']).to_owned())?;
         Ok((Self::Tls(name, tls.clone()), uri))
     }
 
