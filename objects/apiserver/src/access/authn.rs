@@ -21,6 +21,20 @@ use super::user::User;
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct BadCredential;
 
+/// The reason why a [`TokenCheck`] rejects a token. Each type of token has its own errors.
+pub(crate) type TokenRejection = Box<dyn std::error::Error + Send + Sync>;
+
+/// A bearer token does not authenticate a user. Compat: a TokenReview shows these messages.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum InvalidToken {
+    /// No authenticator knows the token.
+    #[error("invalid bearer token")]
+    Unknown,
+    /// An authenticator knows the type of the token, and rejects this one.
+    #[error("[invalid bearer token, {0}]")]
+    Rejected(TokenRejection),
+}
+
 /// The owner of a token, and the requested audiences that it is valid for.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct TokenOwner {
@@ -34,7 +48,11 @@ pub(crate) trait TokenCheck: std::fmt::Debug + Send + Sync {
     /// Whose token it is, if it is for one of the audiences. None for a token of another sort.
     ///
     /// *Errors*: what is wrong with a token of this sort.
-    async fn owner(&self, token: &str, audiences: &[String]) -> Result<Option<TokenOwner>, String>;
+    async fn owner(
+        &self,
+        token: &str,
+        audiences: &[String],
+    ) -> Result<Option<TokenOwner>, TokenRejection>;
 }
 
 /// Authenticates requests.
@@ -99,7 +117,7 @@ impl Authenticator {
         let authorization = headers::first(headers, "authorization").map_err(|_| BadCredential)?;
         match bearer_token(authorization) {
             Some(token) => self.token(token, &[]).await.map(|owner| owner.user).map_err(|fault| {
-                tracing::debug!(fault, "a token is refused");
+                tracing::debug!(fault = fault.to_string(), "a token is refused");
                 BadCredential
             }),
             None if is_invalid || !self.anonymous => Err(BadCredential),
@@ -114,7 +132,7 @@ impl Authenticator {
         &self,
         token: &str,
         audiences: &[String],
-    ) -> Result<TokenOwner, String> {
+    ) -> Result<TokenOwner, InvalidToken> {
         let audiences = if audiences.is_empty() { &self.audiences } else { audiences };
         let known = audiences.iter().filter(|one| self.audiences.contains(one));
         let for_us: Vec<String> = known.cloned().collect();
@@ -123,18 +141,17 @@ impl Authenticator {
         {
             return Ok(TokenOwner { user: user.clone().authenticated(), audiences: for_us });
         }
-        const INVALID: &str = "invalid bearer token";
-        let mut answer = INVALID.to_owned();
+        let mut invalid = InvalidToken::Unknown;
         for check in &self.checks {
             match check.owner(token, audiences).await {
                 Ok(Some(owner)) => {
                     return Ok(TokenOwner { user: owner.user.authenticated(), ..owner });
                 }
                 Ok(None) => {}
-                Err(fault) => answer = format!("[{INVALID}, {fault}]"),
+                Err(rejection) => invalid = InvalidToken::Rejected(rejection),
             }
         }
-        Err(answer)
+        Err(invalid)
     }
 }
 

@@ -129,8 +129,8 @@ impl Issuer {
     }
 
     /// Signs claims. *Errors*: the machine has no randomness.
-    pub(crate) fn sign(&self, claims: &Value) -> Result<String, String> {
-        credentials::token::sign(&self.signing, claims).map_err(|error| error.to_string())
+    pub(crate) fn sign(&self, claims: &Value) -> Result<String, rustls::Error> {
+        credentials::token::sign(&self.signing, claims)
     }
 
     /// The claims of a token that one of the keys signed.

@@ -23,7 +23,7 @@ pub(crate) async fn answer(door: &ApiState, mut review: Value) -> Result<Value, 
             "user": owner.user.to_json(),
             "audiences": owner.audiences,
         }),
-        Err(fault) => json!({"user": {}, "error": fault}),
+        Err(fault) => json!({"user": {}, "error": fault.to_string()}),
     };
     review["status"] = status;
     Ok(review)

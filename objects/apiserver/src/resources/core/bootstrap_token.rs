@@ -10,7 +10,7 @@ use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use schema::Value;
 
-use crate::access::authn::{TokenCheck, TokenOwner};
+use crate::access::authn::{TokenCheck, TokenOwner, TokenRejection};
 use crate::access::user::User;
 use crate::registry::{Registry, names, object};
 
@@ -30,7 +30,11 @@ pub(crate) struct BootstrapTokenCheck {
 
 #[async_trait]
 impl TokenCheck for BootstrapTokenCheck {
-    async fn owner(&self, token: &str, audiences: &[String]) -> Result<Option<TokenOwner>, String> {
+    async fn owner(
+        &self,
+        token: &str,
+        audiences: &[String],
+    ) -> Result<Option<TokenOwner>, TokenRejection> {
         let for_us = audiences.iter().filter(|one| self.audiences.contains(one));
         let for_us: Vec<String> = for_us.cloned().collect();
         let Some((id, secret)) = parts(token).filter(|_| !for_us.is_empty()) else {
@@ -38,8 +42,7 @@ impl TokenCheck for BootstrapTokenCheck {
         };
         let row = self.registry.resource("", "v1", "secrets");
         let Some(row) = row else { return Ok(None) };
-        let found = self.registry.newest(&row, NAMESPACE, &format!("bootstrap-token-{id}")).await;
-        let found = found.map_err(|status| status.message)?;
+        let found = self.registry.newest(&row, NAMESPACE, &format!("bootstrap-token-{id}")).await?;
         let now = self.registry.seams().clock.now();
         let user = found.and_then(|found| owner(&found.value, id, secret, now));
         Ok(user.map(|user| TokenOwner { user, audiences: for_us }))

@@ -12,15 +12,15 @@ use credentials::Token;
 use schema::Value;
 use serde_json::json;
 
-use super::token_check::{account_user, find, not_found, shared_audiences};
-use crate::access::authn::{TokenCheck, TokenOwner};
+use super::token_check::{account_user, find, shared_audiences};
+use super::token_error::{AccountTokenError, LegacyTokenError};
+use crate::access::authn::{TokenCheck, TokenOwner, TokenRejection};
 use crate::access::issuer::Issuer;
 use crate::access::user::{MASTERS, User};
 use crate::registry::{PatchKind, PatchOptions, Registry, RequestContext, Target, object};
 
 /// The issuer of all legacy tokens, in every cluster.
 const ISSUER: &str = "kubernetes/serviceaccount";
-const INVALIDATED: &str = "Token has been invalidated";
 const LAST_USED: &str = "kubernetes.io/legacy-token-last-used";
 const INVALID_SINCE: &str = "kubernetes.io/legacy-token-invalid-since";
 
@@ -40,7 +40,7 @@ struct LegacyClaims<'a> {
 }
 
 impl<'a> LegacyClaims<'a> {
-    fn read(claims: &'a Value) -> Result<Self, String> {
+    fn read(claims: &'a Value) -> Result<Self, LegacyTokenError> {
         let text = |claim: &str| claims[claim].as_str().unwrap_or_default();
         let own = |claim: &str| text(&format!("kubernetes.io/serviceaccount/{claim}"));
         let subject = text("sub");
@@ -58,10 +58,10 @@ impl<'a> LegacyClaims<'a> {
             ("serviceAccountUID", read.uid),
         ];
         if let Some((claim, _)) = needed.into_iter().find(|(_, value)| value.is_empty()) {
-            return Err(format!("{claim} claim is missing"));
+            return Err(LegacyTokenError::MissingClaim(claim));
         }
         if account_user(read.namespace, read.account, "").name != subject {
-            return Err("sub claim is invalid".to_owned());
+            return Err(LegacyTokenError::Subject);
         }
         Ok(read)
     }
@@ -69,11 +69,15 @@ impl<'a> LegacyClaims<'a> {
 
 #[async_trait]
 impl TokenCheck for LegacyTokenCheck {
-    async fn owner(&self, token: &str, audiences: &[String]) -> Result<Option<TokenOwner>, String> {
+    async fn owner(
+        &self,
+        token: &str,
+        audiences: &[String],
+    ) -> Result<Option<TokenOwner>, TokenRejection> {
         let Some(read) = Token::read(token).filter(|read| read.claimed_issuer() == ISSUER) else {
             return Ok(None);
         };
-        let claims = self.issuer.verified(&read).map_err(|error| error.to_string())?;
+        let claims = self.issuer.verified(&read)?;
         let audiences = shared_audiences(&self.issuer, claims, audiences)?;
         let claims = LegacyClaims::read(claims)?;
         if self.issuer.options().lookup {
@@ -85,39 +89,49 @@ impl TokenCheck for LegacyTokenCheck {
 }
 
 impl LegacyTokenCheck {
-    async fn check_secret(&self, token: &str, claims: &LegacyClaims<'_>) -> Result<(), String> {
+    async fn check_secret(
+        &self,
+        token: &str,
+        claims: &LegacyClaims<'_>,
+    ) -> Result<(), LegacyTokenError> {
         let LegacyClaims { namespace, secret: name, account, uid } = *claims;
-        let gone = || INVALIDATED.to_owned();
-        let row = self.registry.resource("", "v1", "secrets").ok_or_else(gone)?;
-        let secret = self.registry.newest(&row, namespace, name).await.map_err(|_| gone())?;
+
+        let row =
+            self.registry.resource("", "v1", "secrets").ok_or(LegacyTokenError::SecretDeleted)?;
+        let secret = self
+            .registry
+            .newest(&row, namespace, name)
+            .await
+            .map_err(|_| LegacyTokenError::SecretDeleted)?;
         let secret = secret.map(|secret| secret.value);
-        let secret = secret.filter(|secret| !object::is_deleting(secret)).ok_or_else(gone)?;
+        let secret = secret
+            .filter(|secret| !object::is_deleting(secret))
+            .ok_or(LegacyTokenError::SecretDeleted)?;
         let stored = STANDARD.decode(secret["data"]["token"].as_str().unwrap_or_default());
         if stored.unwrap_or_default() != token.as_bytes() {
-            return Err("Token does not match server's copy".to_owned());
+            return Err(LegacyTokenError::SecretDiffers);
         }
         let place = format!("{namespace}/{account}");
         match find(&self.registry, "serviceaccounts", namespace, account).await? {
-            None => return Err(not_found("serviceaccounts", account)),
+            None => return Err(AccountTokenError::AccountNotFound(account.to_owned()).into()),
             Some(found) if found.is_deleting() => {
-                return Err(format!("ServiceAccount {place} has been deleted"));
+                return Err(LegacyTokenError::AccountDeleted(place));
             }
             Some(found) if found.uid != uid => {
-                return Err(format!(
-                    "ServiceAccount UID ({}) does not match claim ({uid})",
-                    found.uid
-                ));
+                return Err(LegacyTokenError::AccountUid {
+                    found: found.uid,
+                    claimed: uid.to_owned(),
+                });
             }
             Some(_) => {}
         }
         self.note_use(&secret, namespace, name).await;
         if !secret["metadata"]["labels"][INVALID_SINCE].as_str().unwrap_or_default().is_empty() {
-            return Err(format!(
-                "the token in secret {namespace}/{name} for service account {place} has been \
-                 marked invalid. Use tokens from the TokenRequest API or manually created \
-                 secret-based tokens, or remove the '{INVALID_SINCE}' label from the secret to \
-                 temporarily allow use of this token"
-            ));
+            return Err(LegacyTokenError::MarkedInvalid {
+                secret: format!("{namespace}/{name}"),
+                account: place,
+                label: INVALID_SINCE,
+            });
         }
         Ok(())
     }

@@ -5,6 +5,7 @@
 
 mod legacy_tokens;
 mod token_check;
+mod token_error;
 mod token_request;
 
 use async_trait::async_trait;

@@ -11,15 +11,14 @@ use credentials::Token;
 use schema::Value;
 use serde::Deserialize;
 
-use crate::access::authn::{TokenCheck, TokenOwner};
+use super::token_error::AccountTokenError;
+use crate::access::authn::{TokenCheck, TokenOwner, TokenRejection};
 use crate::access::issuer::Issuer;
 use crate::access::user::{CREDENTIAL_ID, SERVICE_ACCOUNT, User, service_account_groups};
 use crate::registry::{Registry, names};
-use crate::status::quoted;
 
 /// How much clocks may differ, in seconds.
 const LEEWAY_SECONDS: i64 = 60;
-const GONE: &str = "service account token has been invalidated";
 
 /// Knows the tokens that this cluster signed.
 #[derive(Debug)]
@@ -30,12 +29,16 @@ pub(crate) struct AccountTokenCheck {
 
 #[async_trait]
 impl TokenCheck for AccountTokenCheck {
-    async fn owner(&self, token: &str, audiences: &[String]) -> Result<Option<TokenOwner>, String> {
+    async fn owner(
+        &self,
+        token: &str,
+        audiences: &[String],
+    ) -> Result<Option<TokenOwner>, TokenRejection> {
         let Some(token) = Token::read(token) else { return Ok(None) };
         if !self.issuer.is_called(token.claimed_issuer()) {
             return Ok(None);
         }
-        let claims = self.issuer.verified(&token).map_err(|error| error.to_string())?;
+        let claims = self.issuer.verified(&token)?;
         let audiences = shared_audiences(&self.issuer, claims, audiences)?;
         let now = self.registry.seams().clock.now().as_second();
         check_times(claims, now)?;
@@ -61,21 +64,21 @@ impl Reference {
 
 impl AccountTokenCheck {
     /// The account, if everything that the token needs is there.
-    async fn user(&self, claims: &Value, now: i64) -> Result<User, String> {
+    async fn user(&self, claims: &Value, now: i64) -> Result<User, AccountTokenError> {
         let namespace = claims["kubernetes.io"]["namespace"].as_str().unwrap_or_default();
         let account = Reference::read(claims, "serviceaccount").unwrap_or_default();
         let found = find(&self.registry, "serviceaccounts", namespace, &account.name).await?;
         let place = format!("{namespace}/{}", account.name);
         match found {
-            None => return Err(not_found("serviceaccounts", &account.name)),
+            None => return Err(AccountTokenError::AccountNotFound(account.name)),
             Some(found) if found.uid != account.uid => {
-                return Err(format!(
-                    "service account UID ({}) does not match claim ({})",
-                    found.uid, account.uid
-                ));
+                return Err(AccountTokenError::AccountUid {
+                    found: found.uid,
+                    claimed: account.uid,
+                });
             }
             Some(found) if found.is_gone(now) => {
-                return Err(format!("service account {place} has been deleted"));
+                return Err(AccountTokenError::AccountDeleted(place));
             }
             Some(_) => {}
         }
@@ -86,13 +89,13 @@ impl AccountTokenCheck {
         };
         let node = Reference::read(claims, "node");
         if let Some(secret) = Reference::read(claims, "secret") {
-            self.check_bound(("secrets", "secret"), namespace, &secret, now).await?;
+            self.check_bound(("secrets", "Secret"), namespace, &secret, now).await?;
         } else if let Some(pod) = Reference::read(claims, "pod") {
-            self.check_bound(("pods", "pod"), namespace, &pod, now).await?;
+            self.check_bound(("pods", "Pod"), namespace, &pod, now).await?;
             add("pod-name", &pod.name);
             add("pod-uid", &pod.uid);
         } else if let Some(node) = &node {
-            self.check_bound(("nodes", "node"), "", node, now).await?;
+            self.check_bound(("nodes", "Node"), "", node, now).await?;
         }
         if let Some(node) = node.filter(|node| !node.name.is_empty()) {
             add("node-name", &node.name);
@@ -110,22 +113,19 @@ impl AccountTokenCheck {
     /// Whether the object is still there that a token ends with.
     async fn check_bound(
         &self,
-        (plural, word): (&str, &str),
+        (plural, kind): (&str, &'static str),
         namespace: &str,
         reference: &Reference,
         now: i64,
-    ) -> Result<(), String> {
+    ) -> Result<(), AccountTokenError> {
         match find(&self.registry, plural, namespace, &reference.name).await? {
-            Some(found) if found.uid != reference.uid => {
-                let mut shown = word.to_owned();
-                shown[..1].make_ascii_uppercase();
-                Err(format!(
-                    "{shown} UID ({}) does not match service account {word} ref claim ({})",
-                    found.uid, reference.uid
-                ))
-            }
+            Some(found) if found.uid != reference.uid => Err(AccountTokenError::BoundObjectUid {
+                kind,
+                found: found.uid,
+                claimed: reference.uid.clone(),
+            }),
             Some(found) if !found.is_gone(now) => Ok(()),
-            _ => Err(GONE.to_owned()),
+            _ => Err(AccountTokenError::BoundObjectDeleted),
         }
     }
 }
@@ -147,7 +147,7 @@ pub(super) fn shared_audiences(
     issuer: &Issuer,
     claims: &Value,
     asked: &[String],
-) -> Result<Vec<String>, String> {
+) -> Result<Vec<String>, AccountTokenError> {
     let given: Vec<&str> = match &claims["aud"] {
         Value::String(one) => vec![one],
         Value::Array(all) => all.iter().filter_map(Value::as_str).collect(),
@@ -162,27 +162,22 @@ pub(super) fn shared_audiences(
     if !shared.is_empty() {
         return Ok(shared);
     }
-    let list = |all: Vec<&str>| all.into_iter().map(quoted).collect::<Vec<_>>().join(" ");
-    Err(format!(
-        "token audiences [{}] is invalid for the target audiences [{}]",
-        list(given),
-        list(asked.iter().map(String::as_str).collect())
-    ))
+    let given = given.into_iter().map(str::to_owned).collect();
+    Err(AccountTokenError::Audiences { given, wanted: asked.to_vec() })
 }
 
-fn check_times(claims: &Value, now: i64) -> Result<(), String> {
+fn check_times(claims: &Value, now: i64) -> Result<(), AccountTokenError> {
     // Compat: a time may have a fraction.
     let time = |claim: &str| claims[claim].as_f64().map(|seconds| seconds as i64);
-    let fault = if time("nbf").is_some_and(|begin| now + LEEWAY_SECONDS < begin) {
-        "service account token is not valid yet"
+    if time("nbf").is_some_and(|begin| now + LEEWAY_SECONDS < begin) {
+        Err(AccountTokenError::NotYetValid)
     } else if time("exp").is_some_and(|end| now - LEEWAY_SECONDS > end) {
-        "service account token has expired"
+        Err(AccountTokenError::Expired)
     } else if time("iat").is_some_and(|issued| now + LEEWAY_SECONDS < issued) {
-        "service account token is issued in the future"
+        Err(AccountTokenError::IssuedInFuture)
     } else {
-        return Ok(());
-    };
-    Err(fault.to_owned())
+        Ok(())
+    }
 }
 
 /// What is looked at of an object that a token needs.
@@ -211,7 +206,7 @@ pub(super) async fn find(
     plural: &str,
     namespace: &str,
     name: &str,
-) -> Result<Option<BoundMetadata>, String> {
+) -> Result<Option<BoundMetadata>, AccountTokenError> {
     #[derive(Deserialize)]
     struct BoundObject {
         metadata: BoundMetadata,
@@ -222,18 +217,12 @@ pub(super) async fn find(
     }
     let place = row.namespaced().then_some(namespace);
     if let Some(object) = registry.cache(&row).peek(place, name) {
-        let object: BoundObject =
-            serde_json::from_slice(&object.json()).map_err(|error| error.to_string())?;
+        let object: BoundObject = serde_json::from_slice(&object.json())?;
         return Ok(Some(object.metadata));
     }
-    let found = registry.newest(&row, namespace, name).await.map_err(|status| status.message)?;
+    let found = registry.newest(&row, namespace, name).await?;
     let metadata = found.map(|found| BoundMetadata::deserialize(&found.value["metadata"]));
-    metadata.transpose().map_err(|error| error.to_string())
-}
-
-/// Compat: the words of a lookup that finds nothing.
-pub(super) fn not_found(plural: &str, name: &str) -> String {
-    format!("{plural} {} not found", quoted(name))
+    Ok(metadata.transpose()?)
 }
 
 #[cfg(test)]
@@ -255,7 +244,8 @@ mod tests {
             (json!({}), None),
         ];
         for (claims, fault) in table {
-            assert_eq!(check_times(&claims, 100).err().as_deref(), fault, "{claims}");
+            let found = check_times(&claims, 100).err().map(|error| error.to_string());
+            assert_eq!(found.as_deref(), fault, "{claims}");
         }
     }
 }
