@@ -3,8 +3,8 @@
 use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
 
-use super::cipher::Cipher;
-use super::kms::KmsProvider;
+use super::cipher::{Cipher, OpenError};
+use super::kms::{KmsError, KmsProvider};
 use crate::status::aggregated;
 
 /// What values begin with that a provider sealed.
@@ -21,6 +21,22 @@ pub(super) enum Provider {
     Kms(Arc<KmsProvider>),
 }
 
+/// A stored value cannot be decrypted. Compat: the messages are kube-apiserver's.
+#[derive(Debug, thiserror::Error)]
+pub(super) enum DecryptError {
+    #[error("identity transformer tried to read encrypted data")]
+    NoProviders,
+    #[error("no matching prefix found")]
+    UnknownPrefix,
+    #[error(transparent)]
+    Cipher(#[from] OpenError),
+    #[error(transparent)]
+    Kms(#[from] KmsError),
+    /// Each key with the name in the prefix failed.
+    #[error("{}", aggregated(.0.iter().map(ToString::to_string)).unwrap_or_default())]
+    AllKeys(Vec<DecryptError>),
+}
+
 impl Provider {
     /// `kind` is `aesgcm`, `aescbc` or `secretbox`.
     pub(super) fn sealing(kind: &str, key_name: &str, cipher: Cipher) -> Self {
@@ -28,17 +44,23 @@ impl Provider {
     }
 
     /// Decrypts a stored value; `None` if another provider wrote it.
-    async fn open(&self, stored: &[u8], place: &str) -> Option<Result<DecryptedValue, String>> {
+    async fn open(
+        &self,
+        stored: &[u8],
+        place: &str,
+    ) -> Option<Result<DecryptedValue, DecryptError>> {
         let opened = |value| DecryptedValue { value, is_stale: false };
         match self {
             Self::Identity => (!stored.starts_with(SEALED)).then(|| Ok(opened(stored.to_vec()))),
             Self::Sealing { mark, cipher } => {
                 let sealed = stored.strip_prefix(mark.as_bytes())?;
-                Some(cipher.open(sealed, place).map(opened).map_err(|error| error.to_string()))
+                Some(cipher.open(sealed, place).map(opened).map_err(DecryptError::Cipher))
             }
-            Self::Kms(kms) => {
-                Some(kms.open(stored.strip_prefix(kms.mark.as_bytes())?, place).await)
-            }
+            Self::Kms(kms) => Some(
+                kms.open(stored.strip_prefix(kms.mark.as_bytes())?, place)
+                    .await
+                    .map_err(DecryptError::Kms),
+            ),
         }
     }
 }
@@ -110,7 +132,7 @@ impl Rules {
         resource: &GroupResource,
         value: &[u8],
         place: &str,
-    ) -> Result<Option<Vec<u8>>, String> {
+    ) -> Result<Option<Vec<u8>>, KmsError> {
         match self.of(resource).first() {
             None | Some(Provider::Identity) => Ok(None),
             Some(Provider::Kms(kms)) => kms.seal(value, place).map(Some),
@@ -131,11 +153,11 @@ impl Rules {
         resource: &GroupResource,
         stored: &[u8],
         place: &str,
-    ) -> Result<DecryptedValue, String> {
+    ) -> Result<DecryptedValue, DecryptError> {
         let (providers, mut faults) = (self.of(resource), Vec::new());
         if providers.is_empty() {
             let plain = Provider::Identity.open(stored, place).await;
-            return plain.ok_or("identity transformer tried to read encrypted data")?;
+            return plain.ok_or(DecryptError::NoProviders)?;
         }
         for (at, provider) in providers.iter().enumerate() {
             match provider.open(stored, place).await {
@@ -147,7 +169,11 @@ impl Rules {
                 None => {}
             }
         }
-        Err(aggregated(faults).unwrap_or_else(|| "no matching prefix found".to_owned()))
+        Err(if faults.is_empty() {
+            DecryptError::UnknownPrefix
+        } else {
+            DecryptError::AllKeys(faults)
+        })
     }
 }
 

@@ -12,7 +12,7 @@ use bytes::Bytes;
 use futures::StreamExt as _;
 
 use super::configuration::EncryptionConfiguration;
-use super::rules::{DecryptedValue, GroupResource};
+use super::rules::{DecryptError, DecryptedValue, GroupResource};
 use crate::storage::{
     ChangeBatch, CompactionRound, KeyState, PageAnswer, PageRequest, Revision, Storage,
     StorageError, StorageWatch, StoredValue, WatchFrom, WriteOutcome,
@@ -76,17 +76,19 @@ impl Seals {
 
     fn seal(&self, key: &str, value: Bytes) -> Result<Bytes, StorageError> {
         let sealed = self.rules.load().rules.seal(&self.resource(key), &value, &self.path(key));
-        Ok(sealed.map_err(|reason| StorageError::NoKey { reason })?.map_or(value, Bytes::from))
+        let sealed = sealed.map_err(|error| StorageError::NoKey { reason: error.to_string() })?;
+        Ok(sealed.map_or(value, Bytes::from))
     }
 
-    async fn try_open(&self, key: &str, value: &[u8]) -> Result<DecryptedValue, String> {
+    async fn try_open(&self, key: &str, value: &[u8]) -> Result<DecryptedValue, DecryptError> {
         self.rules.load_full().rules.open(&self.resource(key), value, &self.path(key)).await
     }
 
     /// Opens a value in its place, and returns whether it is stale.
     async fn open(&self, key: &str, value: &mut Bytes) -> Result<bool, StorageError> {
         let opened = self.try_open(key, value).await;
-        let opened = opened.map_err(|why| StorageError::Unreadable(vec![(key.to_owned(), why)]))?;
+        let opened = opened
+            .map_err(|why| StorageError::Unreadable(vec![(key.to_owned(), why.to_string())]))?;
         *value = opened.value.into();
         Ok(opened.is_stale)
     }
@@ -95,7 +97,7 @@ impl Seals {
     async fn open_or_mark(&self, key: &str, value: &mut Bytes) {
         *value = match self.try_open(key, value).await {
             Ok(opened) => opened.value.into(),
-            Err(why) => StoredValue::undecryptable(&why),
+            Err(why) => StoredValue::undecryptable(&why.to_string()),
         };
     }
 

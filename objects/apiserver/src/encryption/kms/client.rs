@@ -13,6 +13,7 @@ use services::codec::FittedCodec;
 use tokio::net::UnixStream;
 use tonic::transport::{Channel, Endpoint};
 
+use super::error::RpcError;
 use crate::registry::Seams;
 
 /// What a plugin says of itself.
@@ -72,17 +73,17 @@ impl KmsClient {
         Self { socket, timeout, channel: OnceLock::new() }
     }
 
-    pub(super) async fn status(&self) -> Result<PluginStatus, String> {
+    pub(super) async fn status(&self) -> Result<PluginStatus, RpcError> {
         self.call("/v2.KeyManagementService/Status", ()).await
     }
 
-    pub(super) async fn encrypt(&self, secret: &[u8]) -> Result<WrappedSecret, String> {
+    pub(super) async fn encrypt(&self, secret: &[u8]) -> Result<WrappedSecret, RpcError> {
         let (input, uid) = (secret.to_vec(), Seams::default().uid());
         let request = CipherRequest { input, uid, ..CipherRequest::default() };
         self.call("/v2.KeyManagementService/Encrypt", request).await
     }
 
-    pub(super) async fn decrypt(&self, wrapped: WrappedSecret) -> Result<Vec<u8>, String> {
+    pub(super) async fn decrypt(&self, wrapped: WrappedSecret) -> Result<Vec<u8>, RpcError> {
         let WrappedSecret { ciphertext: input, key_id, annotations } = wrapped;
         let request = CipherRequest { input, uid: Seams::default().uid(), key_id, annotations };
         let answer: DecryptResponse =
@@ -94,7 +95,7 @@ impl KmsClient {
         &self,
         path: &'static str,
         request: impl Message + 'static,
-    ) -> Result<A, String>
+    ) -> Result<A, RpcError>
     where
         A: Message + Default + 'static,
     {
@@ -108,8 +109,9 @@ impl KmsClient {
         };
         let late = |_| Err(tonic::Status::deadline_exceeded("context deadline exceeded"));
         let answer = tokio::time::timeout(self.timeout, Box::pin(call)).await.unwrap_or_else(late);
-        answer.map(tonic::Response::into_inner).map_err(|status| {
-            format!("rpc error: code = {:?} desc = {}", status.code(), status.message())
+        answer.map(tonic::Response::into_inner).map_err(|status| RpcError {
+            code: status.code(),
+            message: status.message().to_owned(),
         })
     }
 

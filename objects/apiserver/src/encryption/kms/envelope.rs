@@ -16,6 +16,7 @@ use prost::Message;
 use values::formats;
 
 use super::client::WrappedSecret;
+use super::error::KmsError;
 use crate::encryption::cipher::{Cipher, OpenError};
 
 /// The length of a seed, of the random bytes of a value, and of its key.
@@ -54,11 +55,11 @@ pub(super) fn seal(seed: &[u8], wrapped: &WrappedSecret, value: &[u8], place: &s
 }
 
 impl SealedValue {
-    pub(super) fn read(stored: &[u8]) -> Result<Self, String> {
+    pub(super) fn read(stored: &[u8]) -> Result<Self, KmsError> {
         let Envelope { data, key_id, ciphertext, annotations, secret_type } =
-            Envelope::decode(stored).map_err(|error| error.to_string())?;
+            Envelope::decode(stored)?;
         if !(0..=1).contains(&secret_type) {
-            return Err(format!("unknown encryptedDEKSourceType: {secret_type}"));
+            return Err(KmsError::SecretType(secret_type));
         }
         let wrapped = WrappedSecret { ciphertext, key_id, annotations };
         check(&wrapped)?;
@@ -66,14 +67,14 @@ impl SealedValue {
     }
 
     /// Opens it with the secret that the plugin decrypted.
-    pub(super) fn open(&self, secret: &[u8], place: &str) -> Result<Vec<u8>, String> {
+    pub(super) fn open(&self, secret: &[u8], place: &str) -> Result<Vec<u8>, KmsError> {
         let opened = if self.has_seed {
             let parts = self.data.split_at_checked(SEED_BYTES).ok_or(OpenError::TooShort);
             parts.and_then(|(info, sealed)| derive(secret, info).open(sealed, place))
         } else {
-            Cipher::gcm(secret).ok_or("invalid key size")?.open(&self.data, place)
+            Cipher::gcm(secret).ok_or(KmsError::KeySize)?.open(&self.data, place)
         };
-        opened.map_err(|error| error.to_string())
+        Ok(opened?)
     }
 }
 
@@ -85,23 +86,23 @@ fn derive(seed: &[u8], info: &[u8]) -> Cipher {
 }
 
 /// Refuses what kube-apiserver would not read back.
-pub(super) fn check(wrapped: &WrappedSecret) -> Result<(), String> {
+pub(super) fn check(wrapped: &WrappedSecret) -> Result<(), KmsError> {
     let WrappedSecret { ciphertext, key_id, annotations } = wrapped;
     for (what, bytes) in [("encrypted DEK source", ciphertext.len()), ("keyID", key_id.len())] {
         if !(1..=FIELD_BYTES_MAX).contains(&bytes) {
-            return Err(format!("{what} is {bytes} bytes, and must be 1 to {FIELD_BYTES_MAX}"));
+            return Err(KmsError::FieldSize { field: what, bytes, bytes_max: FIELD_BYTES_MAX });
         }
     }
     let mut bytes = 0;
     for (name, value) in annotations {
         let domain = name.strip_suffix('.').unwrap_or(name);
         if !domain.contains('.') || !formats::dns_subdomain(domain).is_empty() {
-            return Err(format!("the annotation {name:?} is not a fully qualified domain name"));
+            return Err(KmsError::AnnotationName(name.clone()));
         }
         bytes += name.len() + value.len();
     }
     if bytes > ANNOTATIONS_BYTES_MAX {
-        return Err(format!("annotations are {bytes} bytes, more than {ANNOTATIONS_BYTES_MAX}"));
+        return Err(KmsError::AnnotationsSize { bytes, bytes_max: ANNOTATIONS_BYTES_MAX });
     }
     Ok(())
 }

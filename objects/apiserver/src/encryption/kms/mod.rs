@@ -8,6 +8,7 @@
 
 mod client;
 mod envelope;
+mod error;
 pub(super) mod settings;
 
 use std::collections::HashMap;
@@ -20,6 +21,8 @@ use tokio::time::Instant;
 
 use self::client::{KmsClient, WrappedSecret};
 use self::envelope::{SEED_BYTES, SealedValue};
+pub(super) use self::error::KmsError;
+use self::error::RpcError;
 use super::rules::DecryptedValue;
 
 /// How often a healthy plugin is asked for its status.
@@ -40,7 +43,7 @@ pub(super) struct KmsProvider {
     /// The seed for writes, and when it expires.
     seed: Mutex<Option<(Arc<WriteSeed>, Instant)>>,
     secrets: Mutex<HashMap<WrappedSecret, Arc<Decryption>>>,
-    fault: Mutex<Option<String>>,
+    fault: Mutex<Option<KmsError>>,
 }
 
 struct WriteSeed {
@@ -49,7 +52,7 @@ struct WriteSeed {
 }
 
 /// A secret, or when and why the plugin did not give it. All readers wait for one call.
-type Decryption = OnceCell<Result<Vec<u8>, (Instant, String)>>;
+type Decryption = OnceCell<Result<Vec<u8>, (Instant, RpcError)>>;
 
 impl std::fmt::Debug for KmsProvider {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
@@ -94,15 +97,19 @@ impl KmsProvider {
         let before = std::mem::replace(&mut *self.fault.lock(), fault.clone());
         let Some(error) = fault else { return PROBE_INTERVAL };
         if before.as_ref() != Some(&error) {
-            tracing::error!(provider = self.name, error, "a KMS plugin is not healthy");
+            tracing::error!(
+                provider = self.name,
+                error = error.to_string(),
+                "a KMS plugin is not healthy"
+            );
         }
         RETRY_INTERVAL
     }
 
-    async fn renew_seed(&self) -> Result<(), String> {
-        let status = self.client.status().await?;
+    async fn renew_seed(&self) -> Result<(), KmsError> {
+        let status = self.client.status().await.map_err(KmsError::Status)?;
         if !["v2", "v2beta1"].contains(&status.version.as_str()) {
-            return Err(format!("expected KMSv2 API version v2, got {}", status.version));
+            return Err(KmsError::Version(status.version));
         }
         let known = self.seed.lock().clone();
         let seed = match known {
@@ -112,42 +119,45 @@ impl KmsProvider {
         *self.seed.lock() = Some((seed, Instant::now() + SEED_LIFETIME));
         match status.healthz.as_str() {
             "ok" => Ok(()),
-            other => Err(format!("got unexpected healthz status: {other}")),
+            other => Err(KmsError::Unhealthy(other.to_owned())),
         }
     }
 
-    async fn new_seed(&self, key_id: &str) -> Result<WriteSeed, String> {
+    async fn new_seed(&self, key_id: &str) -> Result<WriteSeed, KmsError> {
         let plain: [u8; SEED_BYTES] = rand::random();
-        let wrapped = self.client.encrypt(&plain).await;
-        let wrapped = wrapped.map_err(|why| format!("failed to encrypt DEK, error: {why}"))?;
+        let wrapped = self.client.encrypt(&plain).await.map_err(KmsError::Encrypt)?;
         envelope::check(&wrapped)?;
         if wrapped.key_id != key_id {
-            return Err("the plugin encrypts with another key than its status names".to_owned());
+            return Err(KmsError::OtherKey);
         }
         self.secrets.lock().insert(wrapped.clone(), Arc::new(OnceCell::from(Ok(plain.to_vec()))));
         Ok(WriteSeed { plain, wrapped })
     }
 
     /// Returns what is stored for a value. *Errors*: the plugin has not confirmed its key lately.
-    pub(super) fn seal(&self, value: &[u8], place: &str) -> Result<Vec<u8>, String> {
+    pub(super) fn seal(&self, value: &[u8], place: &str) -> Result<Vec<u8>, KmsError> {
         let seed = self.seed.lock().clone().filter(|(_, expiry)| Instant::now() < *expiry);
         let Some((seed, _)) = seed else {
-            let why = self.fault().unwrap_or_default();
-            return Err(format!("the KMS provider {} has no valid key: {why}", self.name));
+            let health = self.fault().unwrap_or_default();
+            return Err(KmsError::NoKey { provider: self.name.clone(), health });
         };
         Ok([self.mark.as_bytes(), &envelope::seal(&seed.plain, &seed.wrapped, value, place)]
             .concat())
     }
 
     /// Opens what follows the mark. It is stale if the plugin has another key by now.
-    pub(super) async fn open(&self, stored: &[u8], place: &str) -> Result<DecryptedValue, String> {
+    pub(super) async fn open(
+        &self,
+        stored: &[u8],
+        place: &str,
+    ) -> Result<DecryptedValue, KmsError> {
         let sealed = SealedValue::read(stored)?;
         let decryption = self.decryption(&sealed.wrapped);
         let decrypt = || async {
             self.client.decrypt(sealed.wrapped.clone()).await.map_err(|why| (Instant::now(), why))
         };
         let secret = decryption.get_or_init(decrypt).await.as_ref();
-        let secret = secret.map_err(|(_, why)| format!("failed to decrypt DEK, error: {why}"))?;
+        let secret = secret.map_err(|(_, error)| KmsError::Decrypt(error.clone()))?;
         let seed = self.seed.lock().clone();
         let is_current = seed.is_some_and(|(it, _)| it.wrapped.key_id == sealed.wrapped.key_id);
         Ok(DecryptedValue {
