@@ -49,7 +49,8 @@ pub use list_json::ListJson;
 pub(crate) use mirror::{ByName, Mirror};
 pub(crate) use object::EncodedPart;
 pub use object::{
-    Extract, Object, ObjectError, ObjectShape, ReadObject, SelectableFields, StoredReader,
+    Extract, InvalidObject, Object, ObjectError, ObjectShape, ReadObject, SelectableFields,
+    StoredReader,
 };
 pub(crate) use query::parsed_as_uint;
 pub use query::{ListPage, ListQuery, Match, Selection, WatchQuery};

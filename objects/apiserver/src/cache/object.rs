@@ -28,7 +28,28 @@ pub type Extract = fn(&serde_json::Value) -> Vec<(&'static str, String)>;
 /// Decodes, converts and defaults the stored values of a resource.
 pub trait StoredReader: fmt::Debug + Send + Sync {
     /// *Errors*: why the value is not an object of the resource.
-    fn read(&self, stored: &[u8]) -> Result<ReadObject, String>;
+    fn read(&self, stored: &[u8]) -> Result<ReadObject, InvalidObject>;
+}
+
+/// A stored value is not an object of its resource.
+#[derive(Debug, thiserror::Error)]
+#[allow(missing_docs, reason = "the messages describe the variants")]
+pub enum InvalidObject {
+    #[error(transparent)]
+    Json(#[from] serde_json::Error),
+    #[error(transparent)]
+    Utf8(#[from] std::str::Utf8Error),
+    #[error("it is not a JSON object")]
+    NotAnObject,
+    #[error("it has no metadata")]
+    NoMetadata,
+    #[error("metadata is not an object")]
+    MetadataNotAnObject,
+    #[error("metadata: {0}")]
+    Metadata(serde_json::Error),
+    /// The reader rejects the kind, the version or a field.
+    #[error(transparent)]
+    Schema(Box<dyn std::error::Error + Send + Sync>),
 }
 
 /// A stored object as it is served.
@@ -153,7 +174,7 @@ impl Object {
             return Err(fail(reason, true));
         }
         let object = Self::lay_out(shape, place, &stored.value, revision);
-        object.map(Arc::new).map_err(|reason| fail(reason, false))
+        object.map(Arc::new).map_err(|error| fail(error.to_string(), false))
     }
 
     /// Makes what the cache keeps for an unreadable value: its last state, or a placeholder.
@@ -186,28 +207,28 @@ impl Object {
         place: &str,
         json: &[u8],
         revision: Revision,
-    ) -> Result<Object, String> {
+    ) -> Result<Object, InvalidObject> {
         let (read, fields, is_outdated) = match (&shape.reader, shape.fields) {
             (Some(reader), _) => {
                 let read = reader.read(json)?;
                 (Some(read.json), read.fields, read.is_outdated)
             }
             (None, Some(extract)) => {
-                let value = serde_json::from_slice(json).map_err(|error| error.to_string())?;
+                let value = serde_json::from_slice(json)?;
                 let named = |(name, value)| (Cow::Borrowed(name), value);
                 (None, extract(&value).into_iter().map(named).collect(), false)
             }
             (None, None) => (None, Vec::new(), false),
         };
         let json = read.as_deref().unwrap_or(json);
-        let top = members(json, 0).ok_or("it is not a JSON object")?;
+        let top = members(json, 0).ok_or(InvalidObject::NotAnObject)?;
         let find = |name: &[u8]| top.iter().find(|member| member.name == name);
-        let metadata = find(b"metadata").ok_or("it has no metadata")?;
+        let metadata = find(b"metadata").ok_or(InvalidObject::NoMetadata)?;
         let index: Metadata = serde_json::from_slice(&json[metadata.value.clone()])
-            .map_err(|error| format!("metadata: {error}"))?;
-        let text = |name: &[u8]| -> Result<Box<str>, String> {
+            .map_err(InvalidObject::Metadata)?;
+        let text = |name: &[u8]| -> Result<Box<str>, InvalidObject> {
             let member = find(name).map_or(&b"\"\""[..], |member| &json[member.value.clone()]);
-            Ok(std::str::from_utf8(member).map_err(|error| error.to_string())?.into())
+            Ok(std::str::from_utf8(member)?.into())
         };
         let (body, revision_at) = body(json, &top, metadata, revision)?;
         Ok(Object {
@@ -371,8 +392,8 @@ fn body(
     top: &[JsonMember<'_>],
     metadata: &JsonMember<'_>,
     revision: Revision,
-) -> Result<(Bytes, Range<usize>), String> {
-    let inner = members(json, metadata.value.start).ok_or("metadata is not an object")?;
+) -> Result<(Bytes, Range<usize>), InvalidObject> {
+    let inner = members(json, metadata.value.start).ok_or(InvalidObject::MetadataNotAnObject)?;
     let digits = revision.to_string();
     let mut out = BytesMut::with_capacity(json.len() + digits.len() + 24);
     out.put_slice(b"\"metadata\":{\"resourceVersion\":\"");

@@ -20,7 +20,7 @@ use schema::types::{Name, Schema};
 
 pub(crate) use self::behaviour::{CUSTOM, CUSTOM_WITH_STATUS};
 pub(super) use self::storage::VersionStorage;
-pub(crate) use self::versions::{CustomVersions, VersionConverter};
+pub(crate) use self::versions::{ConversionError, CustomVersions, VersionConverter};
 use crate::tables::CustomColumn;
 
 /// The rules of one version of a custom resource, beyond its discovery data.

@@ -15,7 +15,7 @@ use schema::{Value, protobuf, typed};
 
 use super::kind::{Hooks, Kinds, OldVersion};
 use super::served_resource::ServedResource;
-use crate::cache::{Extract, ReadObject, StoredReader};
+use crate::cache::{Extract, InvalidObject, ReadObject, StoredReader};
 
 /// The reader of one built-in resource.
 pub(super) struct BuiltInReader {
@@ -26,6 +26,29 @@ pub(super) struct BuiltInReader {
     hooks: &'static Hooks,
     extract: Option<Extract>,
     kinds: Kinds,
+}
+
+/// A stored value does not fit the schema of its resource.
+#[derive(Debug, thiserror::Error)]
+enum SchemaMismatch {
+    #[error("its kind is {found:?}, not {expected:?}")]
+    Kind { found: String, expected: String },
+    #[error("no kind {kind:?} is registered for version {api_version:?}")]
+    Version { kind: String, api_version: String },
+    #[error("the schema lacks {} {}", .0.api_version, .0.kind)]
+    NoSchema(OldVersion),
+    #[error("its protobuf envelope names no kind and version")]
+    UntypedEnvelope,
+    #[error(transparent)]
+    Protobuf(#[from] protobuf::ProtobufError),
+    #[error(transparent)]
+    FieldType(#[from] typed::TypeMismatch),
+}
+
+impl From<SchemaMismatch> for InvalidObject {
+    fn from(mismatch: SchemaMismatch) -> Self {
+        Self::Schema(mismatch.into())
+    }
 }
 
 impl std::fmt::Debug for BuiltInReader {
@@ -48,53 +71,62 @@ impl BuiltInReader {
     }
 
     /// Returns the old version that a value names, or `None` if it names the current one or none.
-    fn version_of(&self, api_version: &str, kind: &str) -> Result<Option<&OldVersion>, String> {
+    fn version_of(
+        &self,
+        api_version: &str,
+        kind: &str,
+    ) -> Result<Option<&OldVersion>, SchemaMismatch> {
         if !kind.is_empty() && kind != self.kind {
-            return Err(format!("its kind is {kind:?}, not {:?}", self.kind));
+            return Err(SchemaMismatch::Kind {
+                found: kind.to_owned(),
+                expected: self.kind.clone(),
+            });
         }
         if api_version.is_empty() || api_version == self.api_version {
             return Ok(None);
         }
-        let unknown =
-            || format!("no kind {:?} is registered for version {api_version:?}", self.kind);
+        let unknown = || SchemaMismatch::Version {
+            kind: self.kind.clone(),
+            api_version: api_version.to_owned(),
+        };
         self.kinds.old_version(&self.kind, api_version).map(Some).ok_or_else(unknown)
     }
 
-    fn type_of(&self, old: Option<&OldVersion>) -> Result<(&Schema, TypeId), String> {
+    fn type_of(&self, old: Option<&OldVersion>) -> Result<(&Schema, TypeId), SchemaMismatch> {
         let Some(old) = old else { return Ok((&self.schema, self.type_id)) };
         let found = Schema::of_stored(old.api_version, old.kind);
-        found.ok_or_else(|| format!("the schema lacks {} {}", old.api_version, old.kind))
+        found.ok_or(SchemaMismatch::NoSchema(*old))
     }
 
     /// Decodes a value by the type of the version that it was written in.
-    fn decode(&self, stored: &[u8]) -> Result<(Value, Option<&OldVersion>), String> {
+    fn decode(&self, stored: &[u8]) -> Result<(Value, Option<&OldVersion>), InvalidObject> {
         if stored.starts_with(&protobuf::MAGIC) {
-            let envelope = protobuf::envelope(stored).map_err(|error| error.to_string())?;
+            let envelope = protobuf::envelope(stored).map_err(SchemaMismatch::from)?;
             if envelope.kind.is_empty() || envelope.api_version.is_empty() {
-                return Err("its protobuf envelope names no kind and version".to_owned());
+                return Err(SchemaMismatch::UntypedEnvelope.into());
             }
             let old = self.version_of(&envelope.api_version, &envelope.kind)?;
             let (schema, id) = self.type_of(old)?;
             let value = protobuf::decode_as(schema, id, stored);
-            return Ok((value.map_err(|error| error.to_string())?, old));
+            return Ok((value.map_err(SchemaMismatch::from)?, old));
         }
-        let value: Value = serde_json::from_slice(stored).map_err(|error| error.to_string())?;
+        let value: Value = serde_json::from_slice(stored)?;
         if !value["metadata"].is_object() {
-            return Err("it has no metadata".to_owned());
+            return Err(InvalidObject::NoMetadata);
         }
         let text = |field: &str| value[field].as_str().unwrap_or_default();
         let old = self.version_of(text("apiVersion"), text("kind"))?;
         let (schema, id) = self.type_of(old)?;
-        Ok((typed::normalize(schema, id, value).map_err(|error| error.to_string())?, old))
+        Ok((typed::normalize(schema, id, value).map_err(SchemaMismatch::from)?, old))
     }
 
-    fn normalize(&self, value: Value) -> Result<Value, String> {
-        typed::normalize(&self.schema, self.type_id, value).map_err(|error| error.to_string())
+    fn normalize(&self, value: Value) -> Result<Value, SchemaMismatch> {
+        Ok(typed::normalize(&self.schema, self.type_id, value)?)
     }
 }
 
 impl StoredReader for BuiltInReader {
-    fn read(&self, stored: &[u8]) -> Result<ReadObject, String> {
+    fn read(&self, stored: &[u8]) -> Result<ReadObject, InvalidObject> {
         let (mut value, old) = self.decode(stored)?;
         if let Some(old) = old {
             (old.convert)(&mut value);
@@ -112,7 +144,7 @@ impl StoredReader for BuiltInReader {
         }
         let fields = self.extract.map(|extract| extract(&value)).unwrap_or_default();
         Ok(ReadObject {
-            json: Bytes::from(serde_json::to_vec(&value).map_err(|error| error.to_string())?),
+            json: Bytes::from(serde_json::to_vec(&value)?),
             fields: fields.into_iter().map(|(name, text)| (Cow::Borrowed(name), text)).collect(),
             is_outdated: lacks_defaults || old.is_some_and(|old| !old.is_still_written),
         })

@@ -142,7 +142,8 @@ pub(crate) fn object(
     name_kind(&mut value, wanted);
     if let Some(rules) = custom {
         let unknown = rules.read(&mut value);
-        findings.extend(unknown.map_err(|why| refused(wanted.kind, wanted.version, &why))?);
+        findings
+            .extend(unknown.map_err(|why| refused(wanted.kind, wanted.version, &why.to_string()))?);
     }
     Ok(Input { value, findings, empty_parts })
 }

@@ -10,6 +10,7 @@ use std::cell::RefCell;
 
 use schema::Value;
 
+use super::ConversionError;
 use crate::registry::served_resource::ServedResource;
 use crate::status::Status;
 
@@ -21,7 +22,7 @@ type ConversionRequest = (Value, String);
 
 #[derive(Default)]
 struct ConversionResults {
-    known: Vec<(ConversionRequest, Result<Value, String>)>,
+    known: Vec<(ConversionRequest, Result<Value, ConversionError>)>,
     /// The first conversion that the present run missed.
     missing: Option<ConversionRequest>,
 }
@@ -59,7 +60,7 @@ impl ServedResource {
     /// inside `with_conversions`.
     ///
     /// *Errors*: the webhook failed.
-    pub(crate) fn convert_custom(&self, mut object: Value) -> Result<Value, String> {
+    pub(crate) fn convert_custom(&self, mut object: Value) -> Result<Value, ConversionError> {
         let Some(rules) = &self.custom else { return Ok(object) };
         if !object.is_object() || object["apiVersion"] == rules.api_version {
             return Ok(object);
@@ -78,7 +79,7 @@ impl ServedResource {
             }
             found.map(|(_, result)| result.clone())
         });
-        found.ok().flatten().unwrap_or_else(|| Err("the object was not converted".to_owned()))
+        found.ok().flatten().unwrap_or(Err(ConversionError::Pending))
     }
 
     /// Returns what a reader gets after this object was written: the stored version of a custom

@@ -6,18 +6,18 @@ use bytes::Bytes;
 use schema::Value;
 
 use super::CustomRules;
-use crate::cache::{ReadObject, StoredReader};
+use crate::cache::{InvalidObject, ReadObject, StoredReader};
 use crate::registry::{object, selectable};
 use crate::status::FieldError;
 
 /// Objects may have been stored by an older schema: they are read by the present one.
 impl StoredReader for CustomRules {
-    fn read(&self, json: &[u8]) -> Result<ReadObject, String> {
-        let mut value: Value = serde_json::from_slice(json).map_err(|error| error.to_string())?;
+    fn read(&self, json: &[u8]) -> Result<ReadObject, InvalidObject> {
+        let mut value: Value = serde_json::from_slice(json)?;
         if !value.is_object() {
-            return Err("it is not a JSON object".to_owned());
+            return Err(InvalidObject::NotAnObject);
         }
-        self.versions.check_known(&value).map_err(|error| error.to_string())?;
+        self.versions.check_known(&value).map_err(|error| InvalidObject::Schema(error.into()))?;
         let before = value.clone();
         value["apiVersion"] = self.api_version.as_str().into();
         // Compat: objects from before Kubernetes 1.11 have no generation.
@@ -48,7 +48,7 @@ impl CustomRules {
     ///
     /// Returns what it does not know, in kube-apiserver's words. *Errors*: metadata of an object
     /// inside it that cannot be read.
-    pub(crate) fn read(&self, value: &mut Value) -> Result<Vec<String>, String> {
+    pub(crate) fn read(&self, value: &mut Value) -> Result<Vec<String>, FieldError> {
         let mut unknown = self.schema.prune(value);
         self.schema.drop_nulls(value);
         unknown.extend(self.complete(value)?);
@@ -58,11 +58,11 @@ impl CustomRules {
     /// Reads the metadata of embedded objects, returns its unknown fields, and adds defaults.
     ///
     /// Compat: the result of an apply gets this alone, so its nulls are validated, not dropped.
-    pub(crate) fn complete(&self, value: &mut Value) -> Result<Vec<String>, String> {
+    pub(crate) fn complete(&self, value: &mut Value) -> Result<Vec<String>, FieldError> {
         let mut unknown = Vec::new();
         if self.schema.has_resources() {
             let found = self.schema.normalize_resources(value);
-            unknown.extend(found.map_err(|fault| FieldError::from(fault).to_string())?);
+            unknown.extend(found?);
         }
         self.schema.add_defaults(value);
         Ok(unknown)

@@ -44,7 +44,7 @@ impl VersionStorage {
             let known = |object: &Value| versions.check_known(object).is_ok();
             let objects = values.iter().map(|value| Some(parse(value)).filter(known));
             let mut objects: Vec<Value> = objects.map(Option::unwrap_or_default).collect();
-            versions.decode(&mut objects, api_version).await.map_err(StorageError::Conversion)?;
+            versions.decode(&mut objects, api_version).await?;
             for (value, object) in values.into_iter().zip(objects) {
                 if object.is_object() {
                     *value = object.to_string().into();
@@ -82,7 +82,7 @@ impl VersionStorage {
             return Ok(value);
         }
         let (versions, mut object) = (&self.rules.versions, [parse(&value)]);
-        versions.convert(&mut object, &versions.stored).await.map_err(StorageError::Conversion)?;
+        versions.convert(&mut object, &versions.stored).await?;
         Ok(object[0].to_string().into())
     }
 }

@@ -10,19 +10,44 @@ use async_trait::async_trait;
 use schema::Value;
 use schema::structural::StructuralSchema;
 
+use crate::storage::StorageError;
+
 /// A stored object is in a version that its definition lacks.
 #[derive(Debug, thiserror::Error)]
 #[error("request to convert CR from an invalid group/version: {0}")]
 pub(super) struct UnknownVersion(String);
+
+/// Objects cannot be converted to another version. Compat: the messages are kube-apiserver's.
+#[derive(Debug, Clone, thiserror::Error)]
+#[allow(missing_docs, reason = "the messages describe the variants")]
+pub(crate) enum ConversionError {
+    #[error("conversion webhook for {kind} failed: {reason}")]
+    Call { kind: String, reason: String },
+    #[error("conversion webhook for {kind} returned {returned} objects, expected {expected}")]
+    Count { kind: String, returned: usize, expected: usize },
+    #[error("conversion webhook for {kind} returned invalid {part}: {reason}")]
+    Invalid { kind: String, part: String, reason: String },
+    /// The result of the webhook is not available in this step of the write.
+    #[error("the object was not converted")]
+    Pending,
+}
+
+impl From<ConversionError> for StorageError {
+    fn from(error: ConversionError) -> Self {
+        Self::Conversion(error.to_string())
+    }
+}
 
 /// Converts objects between versions whose shapes differ.
 #[async_trait]
 pub(crate) trait VersionConverter: std::fmt::Debug + Send + Sync {
     /// Returns as many objects as it is given, in their order. None of the given ones has the
     /// wanted version.
-    ///
-    /// *Errors*: the message for the client.
-    async fn convert(&self, objects: Vec<Value>, api_version: &str) -> Result<Vec<Value>, String>;
+    async fn convert(
+        &self,
+        objects: Vec<Value>,
+        api_version: &str,
+    ) -> Result<Vec<Value>, ConversionError>;
 }
 
 /// All versions of one definition, served or not.
@@ -63,14 +88,22 @@ impl CustomVersions {
     }
 
     /// Converts objects that come from the store, each of the version that it was written in.
-    pub(crate) async fn decode(&self, objects: &mut [Value], wanted: &str) -> Result<(), String> {
+    pub(crate) async fn decode(
+        &self,
+        objects: &mut [Value],
+        wanted: &str,
+    ) -> Result<(), ConversionError> {
         objects.iter_mut().for_each(|object| self.prune_and_default(object));
         self.convert(objects, wanted).await
     }
 
     /// Converts the objects that have another version, with one call of the converter at most.
     /// After an error the objects are lost.
-    pub(crate) async fn convert(&self, objects: &mut [Value], wanted: &str) -> Result<(), String> {
+    pub(crate) async fn convert(
+        &self,
+        objects: &mut [Value],
+        wanted: &str,
+    ) -> Result<(), ConversionError> {
         self.reshape(objects, wanted).await?;
         if let Some(schema) = self.schemas.get(wanted) {
             objects.iter_mut().for_each(|object| schema.drop_nulls(object));
@@ -79,7 +112,11 @@ impl CustomVersions {
     }
 
     /// The same, but nulls stay: in the middle of an apply they stand for what was emptied.
-    pub(super) async fn reshape(&self, objects: &mut [Value], wanted: &str) -> Result<(), String> {
+    pub(super) async fn reshape(
+        &self,
+        objects: &mut [Value],
+        wanted: &str,
+    ) -> Result<(), ConversionError> {
         let mut others: Vec<&mut Value> =
             objects.iter_mut().filter(|it| it.is_object() && it["apiVersion"] != wanted).collect();
         if let Some(converter) = self.converter.as_ref().filter(|_| !others.is_empty()) {

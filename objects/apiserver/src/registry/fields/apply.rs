@@ -12,6 +12,7 @@ use super::last_applied;
 use super::owners::{Owners, Ownership};
 use super::track::{remove_unowned, stand_in};
 use super::{Author, mask};
+use crate::registry::custom::ConversionError;
 use crate::registry::object;
 use crate::registry::served_resource::ServedResource;
 use crate::registry::serving::Registry;
@@ -147,7 +148,7 @@ impl Registry {
         merged: Value,
         owners: &Owners,
         last: &Ownership,
-    ) -> Result<Value, String> {
+    ) -> Result<Value, ConversionError> {
         if last.fields.is_empty() {
             return Ok(merged);
         }
@@ -183,7 +184,7 @@ impl Registry {
         from: &ServedResource,
         to: &ServedResource,
         object: Value,
-    ) -> Result<Value, String> {
+    ) -> Result<Value, ConversionError> {
         if has_same_shape(from, to) {
             return Ok(object);
         }

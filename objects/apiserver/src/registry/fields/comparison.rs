@@ -7,12 +7,13 @@ use std::collections::BTreeSet;
 use std::ops::Deref;
 use std::sync::Arc;
 
-use schema::apply::{Changes, changes, fault};
+use schema::apply::{Changes, UnnamedElement, changes, fault};
 use schema::{Value, typed};
 use serde_json::json;
 
 use super::mask;
 use super::owners::Owners;
+use crate::registry::custom::ConversionError;
 use crate::registry::object;
 use crate::registry::served_resource::ServedResource;
 use crate::registry::serving::Registry;
@@ -20,6 +21,18 @@ use crate::storage::Revision;
 
 /// Changes by version, of those that are served.
 pub(super) struct Comparisons(Vec<(String, Arc<Changes>)>);
+
+/// Two states of an object cannot be compared.
+#[derive(Debug, thiserror::Error)]
+pub(super) enum ComparisonError {
+    /// The object does not fit the schema of the version that one of its owners used.
+    #[error("{0}")]
+    OtherVersion(String),
+    #[error(transparent)]
+    Element(#[from] UnnamedElement),
+    #[error(transparent)]
+    Conversion(#[from] ConversionError),
+}
 
 /// A row, or that of the same objects in another version.
 pub(super) enum VersionRow<'row> {
@@ -67,7 +80,7 @@ impl Registry {
         owners: &Owners,
         old: Option<&Value>,
         new: &Value,
-    ) -> Result<Comparisons, String> {
+    ) -> Result<Comparisons, ComparisonError> {
         let old = old.map_or_else(|| Cow::Owned(zero(row)), |old| self.stored_as(row, old));
         let mut new = self.stored_as(row, new);
         fill_internal_annotation(row, &mut new);
@@ -84,13 +97,13 @@ impl Registry {
         row: &ServedResource,
         owners: &Owners,
         new: &Value,
-    ) -> Result<(), String> {
+    ) -> Result<(), ComparisonError> {
         let versions: BTreeSet<&String> = owners.iter().map(|it| &it.owner.api_version).collect();
         for version in versions {
             if let Some(VersionRow::Other(other)) = self.in_version(row, version)
                 && let Some(why) = fault(other.layout(), new)
             {
-                return Err(why);
+                return Err(ComparisonError::OtherVersion(why));
             }
         }
         Ok(())
@@ -104,7 +117,7 @@ impl Registry {
         owners: &Owners,
         old: &Value,
         new: &Value,
-    ) -> Result<Comparisons, String> {
+    ) -> Result<Comparisons, ComparisonError> {
         let own = Arc::new(changes_in(row, Some(door), old, new)?);
         // Compat: a write of a whole custom object meets owners of the status in other versions.
         let door = Some(door).filter(|door| row.custom.is_none() || !door.is_empty());
@@ -187,8 +200,8 @@ fn changes_in(
     door: Option<&str>,
     old: &Value,
     new: &Value,
-) -> Result<Changes, String> {
-    let mut found = changes(row.layout(), old, new).map_err(|why| why.to_string())?;
+) -> Result<Changes, UnnamedElement> {
+    let mut found = changes(row.layout(), old, new)?;
     if let Some(mask) = door.and_then(|door| mask(row, door)) {
         found.keep(mask);
     }

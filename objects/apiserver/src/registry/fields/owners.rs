@@ -90,19 +90,19 @@ impl Owners {
 
     /// As a client wrote them.
     ///
-    /// *Errors*: an entry is invalid.
-    pub(super) fn read(list: &Value) -> Result<Self, String> {
+    /// Returns `None` if an entry is invalid.
+    pub(super) fn read(list: &Value) -> Option<Self> {
         let read = |entry: &Value| {
             let is_known = matches!(entry["operation"].as_str(), Some("Apply" | "Update"));
             let has_version = entry["apiVersion"].as_str().is_some_and(|text| !text.is_empty());
             if !is_known || !has_version || entry["fieldsType"] != "FieldsV1" {
-                return Err("an entry without its operation, version or type".to_owned());
+                return None;
             }
-            let fields = FieldSet::read(&entry["fieldsV1"]).map_err(|error| error.to_string())?;
-            Ok(Ownership { owner: owner(entry), fields, time: time(entry) })
+            let fields = FieldSet::read(&entry["fieldsV1"]).ok()?;
+            Some(Ownership { owner: owner(entry), fields, time: time(entry) })
         };
         let entries = list.as_array().into_iter().flatten().map(read);
-        entries.collect::<Result<_, _>>().map(Self::once_each)
+        entries.collect::<Option<_>>().map(Self::once_each)
     }
 
     /// Of an owner with several entries the last counts.

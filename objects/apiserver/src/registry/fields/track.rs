@@ -132,7 +132,7 @@ fn claimed(door: &str, given: Value, known: &Value) -> Owners {
         return Owners::default();
     }
     match Owners::read(&given) {
-        Ok(owners) if !owners.is_empty() => owners,
+        Some(owners) if !owners.is_empty() => owners,
         _ => Owners::of_stored(known.clone()),
     }
 }

@@ -12,7 +12,7 @@ use schema::decode::{self, Limits};
 use serde_json::json;
 
 use crate::calls::{CallAnswer, CallError, CallLimits, Caller, Destination};
-use crate::registry::custom::VersionConverter;
+use crate::registry::custom::{ConversionError, VersionConverter};
 use crate::registry::{Registry, object};
 use crate::resources::admission_webhooks::{destination, error_message};
 use crate::status::{FieldErrors, quoted};
@@ -76,17 +76,25 @@ impl ConversionWebhook {
 
 #[async_trait]
 impl VersionConverter for ConversionWebhook {
-    async fn convert(&self, objects: Vec<Value>, wanted: &str) -> Result<Vec<Value>, String> {
-        let source = objects.first().map(type_text).unwrap_or_default();
-        let fail = |what: String| format!("conversion webhook for {source} {what}");
+    async fn convert(
+        &self,
+        objects: Vec<Value>,
+        wanted: &str,
+    ) -> Result<Vec<Value>, ConversionError> {
+        let kind = objects.first().map(type_text).unwrap_or_default();
         let answer = self.call(&objects, wanted).await;
-        let mut converted = answer.map_err(|why| fail(format!("failed: {why}")))?;
+        let mut converted =
+            answer.map_err(|reason| ConversionError::Call { kind: kind.clone(), reason })?;
         let (returned, expected) = (converted.len(), objects.len());
         if returned != expected {
-            return Err(fail(format!("returned {returned} objects, expected {expected}")));
+            return Err(ConversionError::Count { kind, returned, expected });
         }
         for (index, (sent, new)) in objects.into_iter().zip(&mut converted).enumerate() {
-            let invalid = |part: &str, why: String| fail(format!("returned invalid {part}: {why}"));
+            let invalid = |part: &str, reason: String| ConversionError::Invalid {
+                kind: kind.clone(),
+                part: part.to_owned(),
+                reason,
+            };
             check_type(&sent, new, wanted)
                 .map_err(|why| invalid(&format!("object at index {index}"), why))?;
             check_identity(&sent, new).map_err(|why| invalid("object", why))?;

@@ -25,6 +25,15 @@ use crate::tables::read::{items, text, texts};
 const VERBS: [&str; 8] =
     ["delete", "deletecollection", "get", "list", "patch", "create", "update", "watch"];
 
+/// A stored definition cannot be served.
+#[derive(Debug, thiserror::Error)]
+pub(super) enum UnservableDefinition {
+    #[error("it has no stored version")]
+    NoStorageVersion,
+    #[error("{0}")]
+    Schema(String),
+}
+
 /// Reads a definition whose names are accepted.
 ///
 /// *Errors*: a schema that cannot be read, or a definition without a stored version: both were
@@ -32,10 +41,10 @@ const VERBS: [&str; 8] =
 pub(super) fn custom_resource(
     registry: &Arc<Registry>,
     definition: &Value,
-) -> Result<CustomResource, String> {
+) -> Result<CustomResource, UnservableDefinition> {
     let versions = items(definition, "spec.versions");
     let stored = versions.iter().find(|version| version["storage"] == true);
-    let stored = stored.ok_or("it has no stored version")?;
+    let stored = stored.ok_or(UnservableDefinition::NoStorageVersion)?;
     let all = Arc::new(all_versions(registry, definition, stored)?);
     let (mut rules, mut described) = (Vec::new(), Vec::new());
     for version in versions {
@@ -69,7 +78,7 @@ fn all_versions(
     registry: &Arc<Registry>,
     definition: &Value,
     stored: &Value,
-) -> Result<CustomVersions, String> {
+) -> Result<CustomVersions, UnservableDefinition> {
     let conversion = &definition["spec"]["conversion"];
     let (mut schemas, mut digest) = (HashMap::new(), Sha256::new());
     digest.update(text(definition, "metadata.uid"));
@@ -77,7 +86,7 @@ fn all_versions(
     digest.update([u8::from(preserves_unknown_fields(definition))]);
     for version in items(definition, "spec.versions") {
         let mut schema = StructuralSchema::read(&served_schema(definition, version))
-            .map_err(|error| error.to_string())?;
+            .map_err(UnservableDefinition::Schema)?;
         if preserves_unknown_fields(definition) {
             schema.stop_pruning();
         } else if !has_schema(version) {

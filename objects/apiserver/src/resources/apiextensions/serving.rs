@@ -274,7 +274,7 @@ fn serve(
         }
         Err(why) => {
             let name = object::text(definition, "name");
-            tracing::warn!(name, why, "a definition cannot be served");
+            tracing::warn!(name, why = why.to_string(), "a definition cannot be served");
         }
     }
 }
