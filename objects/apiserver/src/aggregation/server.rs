@@ -35,6 +35,18 @@ pub(crate) struct ExtensionServer {
     pub(crate) waiting: Semaphore,
 }
 
+/// An extension server fails its availability check. Compat: the messages are kube-apiserver's.
+#[derive(Debug, thiserror::Error)]
+#[allow(missing_docs, reason = "the messages describe the variants")]
+pub(crate) enum CheckError {
+    #[error(transparent)]
+    NoAddress(CallError),
+    #[error("failing or missing response from {url}: bad status from {url}: {code}")]
+    Status { url: String, code: u16 },
+    #[error("failing or missing response from {url}: Get \"{url}\": {error}")]
+    Call { url: String, error: CallError },
+}
+
 impl ExtensionServer {
     pub(crate) fn new(group: &str, version: &str, relay: Relay) -> Self {
         let waiting = Semaphore::new(WAITING_MAX);
@@ -47,22 +59,24 @@ impl ExtensionServer {
     }
 
     /// Asks for the root of the group version. *Errors*: what failed, in Kubernetes' words.
-    pub(crate) async fn check(&self, services: &dyn FindEndpoint) -> Result<(), String> {
+    pub(crate) async fn check(&self, services: &dyn FindEndpoint) -> Result<(), CheckError> {
         let checks: Vec<_> = (0..CHECKS).map(|_| self.check_once(services).boxed()).collect();
         // All of them run to their end, so that their connections can be used again.
         let results = futures::future::join_all(checks).await;
-        results.into_iter().min().unwrap_or(Ok(()))
+        // One success is enough. Of the errors, a fixed order keeps the reported one stable.
+        let order =
+            |result: &Result<(), CheckError>| result.as_ref().err().map(ToString::to_string);
+        results.into_iter().min_by_key(order).unwrap_or(Ok(()))
     }
 
-    async fn check_once(&self, services: &dyn FindEndpoint) -> Result<(), String> {
-        let address = self.relay.address(services).await.map_err(|error| error.to_string())?;
+    async fn check_once(&self, services: &dyn FindEndpoint) -> Result<(), CheckError> {
+        let address = self.relay.address(services).await.map_err(CheckError::NoAddress)?;
         let url = format!("https://{address}{}", self.root());
-        let why = match self.get_at(&address, &self.root(), JSON, None).await {
-            Ok(answer) if answer.status().is_success() => return Ok(()),
-            Ok(answer) => format!("bad status from {url}: {}", answer.status().as_u16()),
-            Err(error) => format!("Get \"{url}\": {error}"),
-        };
-        Err(format!("failing or missing response from {url}: {why}"))
+        match self.get_at(&address, &self.root(), JSON, None).await {
+            Ok(answer) if answer.status().is_success() => Ok(()),
+            Ok(answer) => Err(CheckError::Status { url, code: answer.status().as_u16() }),
+            Err(error) => Err(CheckError::Call { url, error }),
+        }
     }
 
     /// Fetches a document; none if no whole answer came.

@@ -87,13 +87,18 @@ fn end_to_end(headers: &HeaderMap, is_dropped: &dyn Fn(&HeaderName) -> bool) -> 
     kept
 }
 
+/// Only one of the client and the server wants to switch protocols.
+#[derive(Debug, thiserror::Error)]
+#[error("invalid upgrade response: status code {}", .0.as_u16())]
+pub(crate) struct InvalidUpgrade(StatusCode);
+
 /// The answer for the client: a stream, or an upgraded connection.
 ///
 /// *Errors*: only one side wants another protocol.
 pub(crate) fn answer(
     ask: &RequestInfo,
     mut response: Response<Incoming>,
-) -> Result<Answer, String> {
+) -> Result<Answer, InvalidUpgrade> {
     let code = response.status();
     let switches = code == StatusCode::SWITCHING_PROTOCOLS;
     if let Some(client) = ask.upgrade.clone().filter(|_| switches) {
@@ -102,7 +107,7 @@ pub(crate) fn answer(
         return Ok(answer::switching(headers, Box::pin(tunnel(client, server))));
     }
     if switches || (ask.upgrade.is_some() && code.as_u16() < 400) {
-        return Err(format!("invalid upgrade response: status code {}", code.as_u16()));
+        return Err(InvalidUpgrade(code));
     }
     let (head, body) = response.into_parts();
     let mut answer = Response::new(Body::fallible(chunks(body)));

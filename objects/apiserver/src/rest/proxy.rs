@@ -55,7 +55,7 @@ async fn exchange(
         request(door, ask, &address, audit_id, body).map_err(|error| error.to_string())?;
     let sent = relay.send(&address, request).await;
     let response = sent.map_err(|error| format!("error trying to reach service: {error}"))?;
-    let answer = forward::answer(ask, response)?;
+    let answer = forward::answer(ask, response).map_err(|error| error.to_string())?;
     // A client would follow it with its credential.
     let redirects = answer.status().is_redirection() && answer.headers().contains_key(LOCATION);
     if redirects && !door.aggregator.forwards_redirects {

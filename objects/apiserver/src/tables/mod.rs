@@ -31,18 +31,21 @@ pub enum IncludeObject {
     Object,
 }
 
+/// The query parameter `includeObject` has an unknown value.
+#[derive(Debug, PartialEq, Eq, thiserror::Error)]
+#[error("unrecognized includeObject value: {}", values::quote::quoted(.0))]
+pub struct InvalidIncludeObject(String);
+
 impl IncludeObject {
     /// Reads the query parameter `includeObject`; the empty text means the default.
     ///
     /// *Errors*: a bad request with this message.
-    pub fn parse(text: &str) -> Result<Self, String> {
+    pub fn parse(text: &str) -> Result<Self, InvalidIncludeObject> {
         match text {
             "" | "Metadata" => Ok(Self::Metadata),
             "None" => Ok(Self::None),
             "Object" => Ok(Self::Object),
-            other => {
-                Err(format!("unrecognized includeObject value: {}", values::quote::quoted(other)))
-            }
+            other => Err(InvalidIncludeObject(other.to_owned())),
         }
     }
 }

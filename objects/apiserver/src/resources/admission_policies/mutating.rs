@@ -87,7 +87,7 @@ impl PolicyRound<'_> {
         let (mut objects, view) = (request.shown(row).await?, RequestView::new(&request, row));
         let values = RequestValues { params, ..view.values(&objects) };
         let matches = view.meets(&policy.conditions, values, &policy.variables);
-        if matches.map_err(|why| self.fail(invocation, why)) != Ok(true) {
+        if matches.map_err(|why| self.fail(invocation, why.to_string())) != Ok(true) {
             return Ok(());
         }
         let mut is_changed = false;

@@ -7,6 +7,7 @@ use schema::Value;
 use crate::cache::{Cache, CacheError, Object};
 use crate::registry::{Registry, ServedResource};
 use crate::selector::LabelSelector;
+use crate::status::Status;
 use crate::storage::Revision;
 use crate::tables::read::text;
 
@@ -16,6 +17,27 @@ pub(crate) struct ParameterKind {
     pub(crate) group: String,
     pub(crate) version: String,
     pub(crate) kind: String,
+}
+
+/// The parameters of a policy cannot be found. Compat: the messages are kube-apiserver's.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum ParameterError {
+    #[error("failed to find resource referenced by paramKind: '{0}'")]
+    UnknownKind(String),
+    #[error("paramRef.namespace must not be provided for a cluster-scoped `paramKind`")]
+    UnexpectedNamespace,
+    #[error(
+        "cannot use namespaced paramRef in policy binding that matches cluster-scoped resources"
+    )]
+    MissingNamespace,
+    #[error("no params found for policy binding with `Deny` parameterNotFoundAction")]
+    NotFound,
+    #[error(transparent)]
+    Cache(#[from] CacheError),
+    #[error(transparent)]
+    Undecodable(#[from] serde_json::Error),
+    #[error(transparent)]
+    Lookup(#[from] Status),
 }
 
 impl ParameterKind {
@@ -29,17 +51,18 @@ impl ParameterKind {
     }
 
     /// Returns the resource of this kind. *Errors*: none is served.
-    pub(crate) fn resolve(&self, registry: &Registry) -> Result<Arc<ServedResource>, String> {
+    pub(crate) fn resolve(
+        &self,
+        registry: &Registry,
+    ) -> Result<Arc<ServedResource>, ParameterError> {
         let Self { group, version, kind } = self;
         let catalogue = registry.catalogue();
         let found = catalogue.resources().iter().find(|row| {
             row.kind() == kind && row.group() == group && row.facts.version == version.as_str()
         });
-        found.cloned().ok_or_else(|| {
-            format!(
-                "failed to find resource referenced by paramKind: '{group}/{version}, Kind={kind}'"
-            )
-        })
+        found
+            .cloned()
+            .ok_or_else(|| ParameterError::UnknownKind(format!("{group}/{version}, Kind={kind}")))
     }
 }
 
@@ -73,18 +96,17 @@ impl ParameterReference {
         registry: &Registry,
         row: &ServedResource,
         request_namespace: &str,
-    ) -> Result<Vec<Value>, String> {
+    ) -> Result<Vec<Value>, ParameterError> {
         let namespace = self.namespace_for(row, request_namespace)?;
         let objects = self.select(registry.cache(row), namespace).await;
         let mut found = Vec::new();
-        for object in objects.map_err(|error| error.to_string())? {
-            let stored = serde_json::from_slice(&object.json()).map_err(|it| it.to_string())?;
+        for object in objects? {
+            let stored = serde_json::from_slice(&object.json())?;
             let served = registry.served(row, stored, Revision::NONE);
-            found.push(served.map_err(|status| status.message)?);
+            found.push(served?);
         }
         if found.is_empty() && self.is_required {
-            let why = "no params found for policy binding with `Deny` parameterNotFoundAction";
-            return Err(why.to_owned());
+            return Err(ParameterError::NotFound);
         }
         Ok(found)
     }
@@ -93,16 +115,11 @@ impl ParameterReference {
         &'a self,
         row: &ServedResource,
         of_request: &'a str,
-    ) -> Result<Option<&'a str>, &'static str> {
+    ) -> Result<Option<&'a str>, ParameterError> {
         match (row.namespaced(), self.namespace.as_str(), of_request) {
             (false, "", _) => Ok(None),
-            (false, ..) => {
-                Err("paramRef.namespace must not be provided for a cluster-scoped `paramKind`")
-            }
-            (true, "", "") => {
-                Err("cannot use namespaced paramRef in policy binding that matches cluster-scoped \
-                 resources")
-            }
+            (false, ..) => Err(ParameterError::UnexpectedNamespace),
+            (true, "", "") => Err(ParameterError::MissingNamespace),
             (true, "", namespace) | (true, namespace, _) => Ok(Some(namespace)),
         }
     }

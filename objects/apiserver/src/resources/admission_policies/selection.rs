@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use schema::Value;
 
+use super::parameters::ParameterError;
 use super::policy::{AdmissionPolicy, PolicyBinding};
 use crate::registry::{Registry, ServedResource};
 use crate::resources::admission_request::configured::Configurations;
@@ -99,9 +100,9 @@ impl PolicySelection {
         request: &AdmissionRequest<'_>,
         policy: &Arc<AdmissionPolicy>,
         bindings: &[&Arc<PolicyBinding>],
-    ) -> Result<(), String> {
+    ) -> Result<(), ParameterError> {
         let version = request.version_for(&policy.filter).await;
-        let Some(row) = version.map_err(|status| status.message)? else { return Ok(()) };
+        let Some(row) = version? else { return Ok(()) };
         let kind = policy.parameter_kind.as_ref();
         let parameter_row = kind.map(|kind| kind.resolve(request.registry)).transpose()?;
         for &binding in bindings {
@@ -118,7 +119,12 @@ impl PolicySelection {
         Ok(())
     }
 
-    fn misconfigured(&mut self, policy: &AdmissionPolicy, binding: Option<String>, why: &str) {
+    fn misconfigured(
+        &mut self,
+        policy: &AdmissionPolicy,
+        binding: Option<String>,
+        why: &ParameterError,
+    ) {
         if !policy.ignores_errors {
             let what = if binding.is_some() { "binding" } else { "policy" };
             let message = format!("failed to configure {what}: {why}");
@@ -133,9 +139,9 @@ async fn parameters(
     request: &AdmissionRequest<'_>,
     binding: &PolicyBinding,
     row: Option<&ServedResource>,
-) -> Result<Vec<Value>, String> {
+) -> Result<Vec<Value>, ParameterError> {
     if let Some(filter) = &binding.filter
-        && request.version_for(filter).await.map_err(|status| status.message)?.is_none()
+        && request.version_for(filter).await?.is_none()
     {
         return Ok(Vec::new());
     }

@@ -49,7 +49,7 @@ pub(super) fn validate(
     let findings = match view.meets(&policy.conditions, values, &policy.variables) {
         Ok(true) => evaluate().map_err(|error| error.to_string()),
         Ok(false) => Ok(PolicyFindings::default()),
-        Err(why) => Err(why),
+        Err(error) => Err(error.to_string()),
     };
     findings.unwrap_or_else(|why| PolicyFindings {
         violations: vec![PolicyViolation::error(0, why)],

@@ -3,7 +3,8 @@
 use std::sync::Arc;
 
 use cel_rules::admission::{
-    AdmissionCompiler, Evaluator, Expression, PolicyVariables, Purpose, RequestValues,
+    AdmissionCompiler, BudgetExceeded, Evaluator, Expression, PolicyVariables, Purpose,
+    RequestValues,
 };
 use cel_rules::authorizer::{Asker, Authorizer, Decision, Question};
 use cel_rules::limits::MATCH_CONDITIONS_COST_MAX;
@@ -33,6 +34,17 @@ pub(crate) fn compile_conditions(
 ) -> Vec<Expression> {
     let conditions = items(owner, "matchConditions").iter();
     conditions.map(|it| compiler.compile(text(it, "expression"), Purpose::Condition)).collect()
+}
+
+/// Match conditions cannot be evaluated.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum ConditionError {
+    /// The conditions together cost too much.
+    #[error(transparent)]
+    Budget(#[from] BudgetExceeded),
+    /// No condition is false, and some fail with these messages.
+    #[error("{}", aggregated(.0.iter().cloned()).unwrap_or_default())]
+    Evaluation(Vec<String>),
 }
 
 impl RequestView {
@@ -76,7 +88,7 @@ impl RequestView {
         conditions: &[Expression],
         values: RequestValues<'_>,
         variables: &PolicyVariables,
-    ) -> Result<bool, String> {
+    ) -> Result<bool, ConditionError> {
         if conditions.is_empty() {
             return Ok(true);
         }
@@ -92,12 +104,16 @@ impl RequestView {
         let mut evaluator = self.evaluator(values, variables, MATCH_CONDITIONS_COST_MAX);
         let (mut holds, mut errors) = (true, Vec::new());
         for condition in conditions {
-            match evaluator.evaluate(condition).map_err(|error| error.to_string())? {
+            match evaluator.evaluate(condition)? {
                 Ok(value) => holds &= value.as_bool() != Some(false),
                 Err(error) => errors.push(error.to_string()),
             }
         }
-        aggregated(errors).filter(|_| holds).map_or(Ok(holds), Err)
+        if holds && !errors.is_empty() {
+            Err(ConditionError::Evaluation(errors))
+        } else {
+            Ok(holds)
+        }
     }
 }
 

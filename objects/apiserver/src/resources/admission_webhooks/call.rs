@@ -69,14 +69,19 @@ impl WebhookCaller {
         }
         let (view, none) = (RequestView::new(request, row), PolicyVariables::default());
         let matches = view.meets(&webhook.conditions, view.values(objects), &none);
-        if matches != Ok(true) {
+        if !matches!(matches, Ok(true)) {
             let labels = CallLabels { name: &webhook.name, phase, operation: request.operation() };
             self.metrics.not_matched(labels, matches.is_err());
         }
         let asked = &request.target().resource;
         matches.or_else(|why| match webhook.is_optional {
             true => Ok(false),
-            false => Err(Status::forbidden(asked.group(), asked.plural(), request.name(), &why)),
+            false => Err(Status::forbidden(
+                asked.group(),
+                asked.plural(),
+                request.name(),
+                &why.to_string(),
+            )),
         })
     }
 
@@ -124,7 +129,7 @@ impl WebhookCaller {
             return Err(CallFailure::unanswered(why, answer.code));
         }
         let read = review::read(&answer.body, &answer.media, version, &uid, mutates);
-        let read = read.map_err(|why| CallFailure::unanswered(why, 503))?;
+        let read = read.map_err(|why| CallFailure::unanswered(why.to_string(), 503))?;
         request.context().warnings.add(&read.warnings);
         if let Some(annotations) = &request.context().annotations {
             for (key, text) in &read.annotations {

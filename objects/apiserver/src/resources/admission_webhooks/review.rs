@@ -30,6 +30,17 @@ pub(super) struct ReviewAnswer {
     pub(super) annotations: Vec<(String, String)>,
 }
 
+/// The response of a webhook cannot be used. Compat: the messages are kube-apiserver's.
+#[derive(Debug, thiserror::Error)]
+pub(super) enum ReviewError {
+    /// The body is not an `AdmissionReview`.
+    #[error("failed to call webhook: {0}")]
+    Undecodable(String),
+    /// The review does not fit the request.
+    #[error("received invalid webhook response: {0}")]
+    Invalid(String),
+}
+
 /// The question about the objects of a request, in the version of a row.
 pub(super) fn question(
     request: &AdmissionRequest<'_>,
@@ -56,13 +67,12 @@ pub(super) fn read(
     version: ReviewVersion,
     uid: &str,
     mutates: bool,
-) -> Result<ReviewAnswer, String> {
-    let undecodable = |why: String| format!("failed to call webhook: {why}");
-    let review = decoded(bytes, media, version).map_err(undecodable)?;
+) -> Result<ReviewAnswer, ReviewError> {
+    let review = decoded(bytes, media, version).map_err(ReviewError::Undecodable)?;
     let response = Response { value: &review["response"], claimed: type_of(&review) };
-    let read = response.read().map_err(undecodable)?;
-    let invalid = |why: String| format!("received invalid webhook response: {why}");
-    response.check(read, version, uid, mutates).map_err(invalid)
+    let read = response.read().map_err(ReviewError::Undecodable)?;
+
+    response.check(read, version, uid, mutates).map_err(ReviewError::Invalid)
 }
 
 /// Decodes a response. Compat: at this stage, a missing type counts as the expected one.

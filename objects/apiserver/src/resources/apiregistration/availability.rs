@@ -99,7 +99,7 @@ async fn obstacle(registry: &Registry, server: &ExtensionServer) -> Option<Obsta
             return Some(obstacle);
         }
     }
-    server.check(registry).await.err().map(|why| ("FailedDiscoveryCheck", why))
+    server.check(registry).await.err().map(|why| ("FailedDiscoveryCheck", why.to_string()))
 }
 
 async fn without_endpoints(

@@ -245,29 +245,39 @@ impl StatusChange<'_, '_> {
     }
 }
 
+/// A list of completion indexes, such as `1,3-5`, is invalid.
+#[derive(Debug, thiserror::Error)]
+pub(super) enum InvalidIndexes {
+    #[error("cannot convert string to integer for index: \"{0}\"")]
+    NotANumber(String),
+    #[error("too large index: \"{0}\"")]
+    TooLarge(String),
+    #[error(
+        "the fragment \"{0}\" violates the requirement that an index interval can have at most two \
+         parts separated by '-'"
+    )]
+    Interval(String),
+    #[error("non-increasing order, previous: {previous}, current: {current}")]
+    Order { previous: i64, current: i64 },
+}
+
 /// First and last of each range in a list of indexes below `total`, as `1,3-5,7`, ever greater.
-pub(super) fn index_ranges(text: &str, total: i64) -> Result<Vec<(i64, i64)>, String> {
+pub(super) fn index_ranges(text: &str, total: i64) -> Result<Vec<(i64, i64)>, InvalidIndexes> {
     let number = |part: &str| {
-        let number: i64 = part
-            .parse()
-            .map_err(|_| format!("cannot convert string to integer for index: \"{part}\""))?;
-        if number < total { Ok(number) } else { Err(format!("too large index: \"{part}\"")) }
+        let number: i64 = part.parse().map_err(|_| InvalidIndexes::NotANumber(part.to_owned()))?;
+        if number < total { Ok(number) } else { Err(InvalidIndexes::TooLarge(part.to_owned())) }
     };
     let mut last: Option<i64> = None;
     let mut ranges = Vec::new();
     for interval in text.split(',').filter(|_| !text.is_empty()) {
         let parts: Vec<&str> = interval.split('-').collect();
         if parts.len() > 2 {
-            return Err(format!(
-                "the fragment \"{interval}\" violates the requirement that an index interval can \
-                 have at most two parts separated by '-'"
-            ));
+            return Err(InvalidIndexes::Interval(interval.to_owned()));
         }
         for part in &parts {
             let number = number(part)?;
             if let Some(last) = last.filter(|last| *last >= number) {
-                let words = "non-increasing order, previous";
-                return Err(format!("{words}: {last}, current: {number}"));
+                return Err(InvalidIndexes::Order { previous: last, current: number });
             }
             last = Some(number);
         }

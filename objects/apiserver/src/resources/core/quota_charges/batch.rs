@@ -8,14 +8,14 @@ use std::sync::Arc;
 use schema::Value;
 use values::usage::Amounts;
 
-use super::bill::Bill;
+use super::bill::{Bill, QuotaDenial};
 use crate::registry::Registry;
 use crate::registry::served_resource::ServedResource;
 use crate::registry::state::{Attempt, PendingWrite};
 use crate::status::Status;
 
 /// What a bill took, by the name of the quota; or why one of them does not allow it.
-pub(super) type QuotaVerdict = Result<Vec<(String, Amounts)>, String>;
+pub(super) type QuotaVerdict = Result<Vec<(String, Amounts)>, QuotaDenial>;
 
 /// A namespace whose quotas are charged.
 #[derive(Clone, Copy)]
@@ -155,7 +155,7 @@ async fn charge(
 }
 
 /// What a bill asks of each account, or which of them refuses it, and why.
-type BillAssessment = Result<Vec<(usize, Amounts)>, (usize, String)>;
+type BillAssessment = Result<Vec<(usize, Amounts)>, (usize, QuotaDenial)>;
 
 /// Looks what the bills may take, one after the other.
 fn judge(accounts: &[Account<'_>], bills: &[Arc<Bill>]) -> Vec<BillAssessment> {

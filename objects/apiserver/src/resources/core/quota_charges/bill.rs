@@ -21,6 +21,17 @@ pub(super) struct Bill {
     before: Amounts,
 }
 
+/// A quota does not allow a write.
+#[derive(Debug, thiserror::Error)]
+pub(super) enum QuotaDenial {
+    #[error("failed quota: {quota}: must specify {missing}")]
+    Unspecified { quota: String, missing: String },
+    #[error("status unknown for quota: {quota}, resources: {resources}")]
+    UnknownUsage { quota: String, resources: String },
+    #[error("exceeded quota: {quota}, requested: {asked}, used: {used}, limited: {hard}")]
+    Exceeded { quota: String, asked: Amounts, used: Amounts, hard: Amounts },
+}
+
 impl Bill {
     /// *Shape*: none for a write that cannot use more than there was.
     pub(super) async fn of(
@@ -66,7 +77,7 @@ impl Bill {
     }
 
     /// What the write takes of a quota of which so much is used. *Errors*: why it may not.
-    pub(super) fn charge(&self, quota: &Value, used: &Amounts) -> Result<Amounts, String> {
+    pub(super) fn charge(&self, quota: &Value, used: &Amounts) -> Result<Amounts, QuotaDenial> {
         let name = quota["metadata"]["name"].as_str().unwrap_or_default();
         let hard = Amounts::of_json(&quota["status"]["hard"]);
         let limited: Vec<&str> = hard.names().filter(|name| self.measure.goes_by(name)).collect();
@@ -75,11 +86,11 @@ impl Bill {
             return Ok(Amounts::default());
         }
         if let Some(missing) = self.measure.missing(&limited, &self.new) {
-            return Err(format!("failed quota: {name}: must specify {missing}"));
+            return Err(QuotaDenial::Unspecified { quota: name.to_owned(), missing });
         }
         if limited.iter().any(|name| used.get(name).is_none()) {
-            let limited = limited.join(",");
-            return Err(format!("status unknown for quota: {name}, resources: {limited}"));
+            let resources = limited.join(",");
+            return Err(QuotaDenial::UnknownUsage { quota: name.to_owned(), resources });
         }
         let asked = match &self.old {
             Some(old) if is_about(old) => self.whole.growth_from(&self.before),
@@ -96,6 +107,6 @@ impl Bill {
         }
         let [asked, used, hard] =
             [&asked, used, &hard].map(|amounts| amounts.only(|name| exceeded.contains(&name)));
-        Err(format!("exceeded quota: {name}, requested: {asked}, used: {used}, limited: {hard}"))
+        Err(QuotaDenial::Exceeded { quota: name.to_owned(), asked, used, hard })
     }
 }

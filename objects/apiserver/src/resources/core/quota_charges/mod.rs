@@ -83,7 +83,7 @@ impl Plugin for QuotaCharges {
         };
         let paid = verdict.map_err(|why| {
             let new = admission.new.unwrap_or(&schema::Value::Null);
-            refusals::of_admission(&admission.target.resource, new, &why)
+            refusals::of_admission(&admission.target.resource, new, &why.to_string())
         })?;
         if dry_run || paid.is_empty() {
             return Ok(None);

@@ -25,7 +25,8 @@ impl FindEndpoint for Registry {
         if text(&found, "spec.type") == "ExternalName" {
             return Ok((text(&found, "spec.externalName").to_owned(), *port));
         }
-        let port = port_name(&found, (*port).into()).map_err(CallError::Service)?;
+        let port = port_name(&found, (*port).into());
+        let port = port.map_err(|error| CallError::Service(error.to_string()))?;
         let mut why = no_endpoints(name);
         for endpoint in self.ready_endpoints(namespace, name, port).await {
             let is_simulated = match endpoint.pod(self).await {
@@ -96,13 +97,19 @@ impl Registry {
     }
 }
 
+/// A Service has no port with the requested number.
+#[derive(Debug, thiserror::Error)]
+#[error("no service port {number} found for service {}", quoted(.service))]
+pub(crate) struct UnknownPort {
+    service: String,
+    number: i64,
+}
+
 /// The name of a service's port. *Errors*: it has none with this number.
-pub(crate) fn port_name(service: &Value, number: i64) -> Result<&str, String> {
+pub(crate) fn port_name(service: &Value, number: i64) -> Result<&str, UnknownPort> {
     let port = items(service, "spec.ports").iter().find(|it| it["port"] == number);
-    port.map(|port| text(port, "name")).ok_or_else(|| {
-        let name = quoted(text(service, "metadata.name"));
-        format!("no service port {number} found for service {name}")
-    })
+    port.map(|port| text(port, "name"))
+        .ok_or_else(|| UnknownPort { service: text(service, "metadata.name").to_owned(), number })
 }
 
 /// The words for a service without a ready endpoint.
