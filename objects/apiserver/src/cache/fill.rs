@@ -206,8 +206,8 @@ impl<'a> Follower<'a> {
         for change in &batch.changes {
             events.extend(apply(self.shared, &mut snapshot, change));
         }
-        let last = batch.changes.last().map_or(Revision::NONE, |change| change.revision);
-        let passed = last.max(batch.progress.unwrap_or(Revision::NONE));
+        let revisions = batch.changes.iter().map(|change| change.revision);
+        let passed = revisions.chain(batch.progress).max().unwrap_or(Revision::NONE);
         self.shared.advance(CacheUpdate { snapshot, events, passed });
     }
 }

@@ -251,6 +251,11 @@ impl Object {
     /// The same object with another revision: what a watcher sees of one that went away.
     #[must_use]
     pub(super) fn at_revision(&self, revision: Revision) -> Object {
+        // Invariant: the body holds the object's revision.
+        debug_assert_eq!(
+            &self.body[self.revision_at.clone()],
+            self.revision.to_string().as_bytes()
+        );
         let digits = revision.to_string();
         let mut body = BytesMut::with_capacity(self.body.len() + digits.len());
         body.put_slice(&self.body[..self.revision_at.start]);

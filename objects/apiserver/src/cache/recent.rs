@@ -65,6 +65,12 @@ impl Event {
         object: Arc<Object>,
         previous: Option<Arc<Object>>,
     ) -> Arc<Self> {
+        // Invariant: every change but an addition replaces an object of the same place.
+        assert_eq!(
+            previous.as_ref().map(|previous| previous.place()),
+            (kind != EventKind::Added).then(|| object.place()),
+            "{kind:?} event for {object:?}"
+        );
         Arc::new(Event { kind, object, previous, left: OnceLock::new(), lines: Default::default() })
     }
 
@@ -124,6 +130,14 @@ impl Recent {
 
     /// Adds a change that came now, and forgets what is too old or too much.
     pub(super) fn push(&mut self, event: Arc<Event>, now: Instant) {
+        // Invariant: changes are in the order of their revisions. That is a promise of the store,
+        // which may be another process, so only debug builds check it.
+        debug_assert!(
+            self.events.back().map_or(self.floor, |(_, last)| last.object.revision())
+                <= event.object.revision(),
+            "{:?} is out of order",
+            event.object
+        );
         self.bytes += event.bytes();
         self.events.push_back((now, event));
         while self.is_too_full(now) {
@@ -204,6 +218,12 @@ mod tests {
         assert!(kept(&recent) < count && kept(&recent) > OLDER_MAX as u64);
         push(&mut recent, count + 2, at(1000));
         assert_eq!(kept(&recent), OLDER_MAX as u64);
+    }
+
+    #[test]
+    #[should_panic(expected = "Modified event")]
+    fn a_modification_without_a_previous_object_panics() {
+        Event::new(EventKind::Modified, object("n/a", 2), None);
     }
 
     #[test]

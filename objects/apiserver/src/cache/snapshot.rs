@@ -59,6 +59,11 @@ impl CacheSnapshot {
             self.count += 1;
             return None;
         };
+        // Invariant: objects are in order across chunks, too.
+        debug_assert!(
+            chunks.get(at + 1).is_none_or(|next| object.place() < next[0].place()),
+            "{object:?} does not belong in chunk {at}"
+        );
         let chunk = Arc::make_mut(&mut chunks[at]);
         match chunk.binary_search_by(|other| other.place().cmp(object.place())) {
             Ok(index) => Some(std::mem::replace(&mut chunk[index], object)),

@@ -130,7 +130,17 @@ impl SharedCache {
 
     /// Goes on by some changes.
     pub(super) fn advance(&self, step: CacheUpdate) {
+        let count = |kind| step.events.iter().filter(|event| event.kind == kind).count();
+        let (added, deleted) = (count(EventKind::Added), count(EventKind::Deleted));
         let mut state = self.state.write();
+        assert!(state.ready, "the cache of {} advances before it is filled", self.shape.prefix);
+        // Invariant: only the cache's task writes, so the events explain the whole difference.
+        assert_eq!(
+            state.snapshot.len() + added,
+            step.snapshot.len() + deleted,
+            "the events of {} do not lead to its new snapshot",
+            self.shape.prefix
+        );
         if let Some(first) = step.events.first() {
             let until = Revision(first.object.revision().0.saturating_sub(1));
             let before = std::mem::replace(&mut state.snapshot, step.snapshot);
@@ -153,6 +163,9 @@ impl SharedCache {
             }
             state.recent.push(event, now);
         }
+        // Invariant: a reader who waits for a revision finds the snapshot that includes it.
+        assert!(state.since <= passed, "the snapshot of {} is ahead of {passed}", state.since);
+        assert!(state.unreadable.len() <= state.snapshot.len(), "a stand-in outlived its object");
         drop(state);
         self.tell(passed);
     }

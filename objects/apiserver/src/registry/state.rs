@@ -210,7 +210,7 @@ impl PendingWrite<'_> {
             if dry_run
                 || !is_due.map_err(|error| refusals::of_storage(self.row, self.verb, &error))?
             {
-                return Ok(Attempt::Done(revision));
+                return Ok(self.done_without_write(revision));
             }
         }
         if dry_run {
@@ -218,8 +218,10 @@ impl PendingWrite<'_> {
                 return Ok(Attempt::Again);
             }
             let revision = self.current.as_ref().map_or(Revision::NONE, |c| c.revision);
-            return Ok(Attempt::Done(revision));
+            return Ok(self.done_without_write(revision));
         }
+        // Invariant: only the storage can report that an object does not exist.
+        assert!(self.current.is_some() || self.fresh, "{} is absent only by a guess", self.key);
         let storage = self.registry.storage_of(self.row);
         let bytes = super::object::escape_for_storage(self.row.rule, bytes);
         let written = match &self.current {
@@ -227,6 +229,15 @@ impl PendingWrite<'_> {
             None => storage.create(&self.key, bytes, ttl).await,
         };
         self.settle(written, Some(object)).await
+    }
+
+    /// Ends an attempt that sends no write, so that no compare-and-swap checks what it has read.
+    fn done_without_write(&self, revision: Revision) -> Attempt {
+        // Invariant: a result that rests on the cache counts only after the storage was read.
+        assert!(self.fresh, "the {} of {} rests on the cache", self.verb, self.key);
+        let current = self.current.as_ref().map_or(Revision::NONE, |current| current.revision);
+        assert_eq!(revision, current, "the {} of {} names a stale revision", self.verb, self.key);
+        Attempt::Done(revision)
     }
 
     /// Returns the current revision if writing the object would change nothing.
@@ -270,7 +281,7 @@ impl PendingWrite<'_> {
         if dry_run {
             let revision = current.revision;
             let stale = self.was_stale().await?;
-            return Ok(if stale { Attempt::Again } else { Attempt::Done(revision) });
+            return Ok(if stale { Attempt::Again } else { self.done_without_write(revision) });
         }
         let written =
             self.registry.storage_of(self.row).delete_if(&self.key, current.revision).await;
