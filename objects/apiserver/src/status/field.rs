@@ -341,16 +341,6 @@ impl FieldErrors {
         self.add(FieldErrorKind::Invalid, path, value, detail);
     }
 
-    /// A value of the wrong type.
-    pub fn type_invalid(
-        &mut self,
-        path: &FieldPath,
-        value: impl Into<BadValue>,
-        detail: impl Into<String>,
-    ) {
-        self.add(FieldErrorKind::TypeInvalid, path, value, detail);
-    }
-
     /// A value outside an enumeration; the supported ones are listed in the order given.
     pub fn not_supported<S: AsRef<str>>(
         &mut self,
@@ -388,28 +378,10 @@ impl FieldErrors {
         self.add(FieldErrorKind::TooLong, path, BadValue::Omitted, detail);
     }
 
-    /// More characters than allowed.
-    pub fn too_long_characters(&mut self, path: &FieldPath, characters_max: usize) {
-        let detail = format!("may not be more than {}", counted(characters_max, "character"));
-        self.add(FieldErrorKind::TooLong, path, BadValue::Omitted, detail);
-    }
-
-    /// Fewer characters than allowed.
-    pub fn too_short(&mut self, path: &FieldPath, characters_min: usize) {
-        let detail = format!("must be at least {}", counted(characters_min, "character"));
-        self.add(FieldErrorKind::TooShort, path, BadValue::Omitted, detail);
-    }
-
     /// More items than allowed.
     pub fn too_many(&mut self, path: &FieldPath, count: usize, items_max: usize) {
         let detail = format!("must have at most {}", counted(items_max, "item"));
         self.add(FieldErrorKind::TooMany, path, Value::from(count), detail);
-    }
-
-    /// Fewer items than allowed.
-    pub fn too_few(&mut self, path: &FieldPath, count: usize, items_min: usize) {
-        let detail = format!("must have at least {}", counted(items_min, "item"));
-        self.add(FieldErrorKind::TooFew, path, Value::from(count), detail);
     }
 
     /// An error that is not the client's.

@@ -146,16 +146,6 @@ impl Status {
         Self::on((403, Reason::Forbidden), (group, resource, name), message)
     }
 
-    /// 405: the resource has no such verb.
-    #[must_use]
-    pub fn method_not_supported(group: &str, resource: &str, action: &str) -> Self {
-        let message = format!(
-            "{action} is not supported on resources of kind {}",
-            quoted(&qualified(group, resource))
-        );
-        Self::on((405, Reason::MethodNotAllowed), (group, resource, ""), message)
-    }
-
     /// 405: the path is served, but not with this method.
     #[must_use]
     pub fn method_not_allowed() -> Self {
