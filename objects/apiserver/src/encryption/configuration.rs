@@ -85,7 +85,7 @@ impl EncryptionConfiguration {
         check_type(&value)?;
         check_members(&value, "", &["apiVersion", "kind", "resources"])?;
         let mut errors = FieldErrors::new();
-        entries(&At::root(&value).at("resources"), &mut errors);
+        entries(&At::without_schema(&value).at("resources"), &mut errors);
         if !errors.is_empty() {
             return Err(InvalidEncryption::Fields(errors));
         }

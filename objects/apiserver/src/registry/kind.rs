@@ -228,30 +228,23 @@ pub(crate) const NAMED: Hooks = Hooks { name: NameRule::Subdomain, ..GENERIC };
 
 impl Hooks {
     /// Whether the object, defaulted and prepared, may be created.
-    pub fn validate_create(&self, object: &Value, namespaced: bool, errors: &mut FieldErrors) {
-        let root = At::root(object);
-        metadata::validate(&root.at("metadata"), self.name, namespaced, errors);
-        self.finalizers(&root, errors);
-        (self.create)(&root, errors);
+    pub fn validate_create(&self, object: &At, namespaced: bool, errors: &mut FieldErrors) {
+        metadata::validate(&object.at("metadata"), self.name, namespaced, errors);
+        self.finalizers(object, errors);
+        (self.create)(object, errors);
         errors.dedup();
     }
 
     /// Whether the object may replace the old one.
-    pub fn validate_update(
-        &self,
-        new: &Value,
-        old: &Value,
-        namespaced: bool,
-        errors: &mut FieldErrors,
-    ) {
+    pub fn validate_update(&self, new: &At, old: &At, namespaced: bool, errors: &mut FieldErrors) {
         self.validate_change(self.update, new, old, namespaced, errors);
     }
 
     /// Whether the object may replace the old one through its status subresource.
     pub fn validate_status_update(
         &self,
-        new: &Value,
-        old: &Value,
+        new: &At,
+        old: &At,
         namespaced: bool,
         errors: &mut FieldErrors,
     ) {
@@ -262,8 +255,8 @@ impl Hooks {
     pub fn validate_part(
         &self,
         part: &ObjectPart,
-        new: &Value,
-        old: &Value,
+        new: &At,
+        old: &At,
         namespaced: bool,
         errors: &mut FieldErrors,
     ) {
@@ -273,17 +266,16 @@ impl Hooks {
     fn validate_change(
         &self,
         own: fn(&At, &At, &mut FieldErrors),
-        new: &Value,
-        old: &Value,
+        new: &At,
+        old: &At,
         namespaced: bool,
         errors: &mut FieldErrors,
     ) {
-        let (new, old) = (At::root(new), At::root(old));
         let metadata = new.at("metadata");
         metadata::validate(&metadata, NameRule::PathSegment, namespaced, errors);
         metadata::validate_update(&metadata, &old.at("metadata"), errors);
-        self.finalizers(&new, errors);
-        own(&new, &old, errors);
+        self.finalizers(new, errors);
+        own(new, old, errors);
         errors.dedup();
     }
 

@@ -21,6 +21,7 @@ use super::served_resource::ServedResource;
 use super::serving::Registry;
 use super::update::{UpdatePart, UpdateSpec, UpdatedObject};
 use crate::status::{FieldErrors, Status};
+use crate::validation::at::At;
 
 /// More warnings than the headers of a response can hold.
 const WARNINGS_MAX: usize = 1000;
@@ -227,16 +228,17 @@ impl Registry {
         let row = &*change.target.resource;
         let (hooks, namespaced) = (row.hooks, row.namespaced());
         let mut errors = FieldErrors::new();
-        match (change.part, old) {
-            (_, None) => hooks.validate_create(new, namespaced, &mut errors),
+        let root = &At::root(new);
+        match (change.part, &old.map(At::root)) {
+            (_, None) => hooks.validate_create(root, namespaced, &mut errors),
             (UpdatePart::Whole, Some(old)) => {
-                hooks.validate_update(new, old, namespaced, &mut errors)
+                hooks.validate_update(root, old, namespaced, &mut errors);
             }
             (UpdatePart::Status | UpdatePart::Finalizers, Some(old)) => {
-                hooks.validate_status_update(new, old, namespaced, &mut errors);
+                hooks.validate_status_update(root, old, namespaced, &mut errors);
             }
             (UpdatePart::Own(part), Some(old)) => {
-                hooks.validate_part(part, new, old, namespaced, &mut errors);
+                hooks.validate_part(part, root, old, namespaced, &mut errors);
             }
             (UpdatePart::Made, Some(_)) => {}
         }

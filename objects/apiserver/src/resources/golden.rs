@@ -16,6 +16,7 @@ use super::KINDS;
 use crate::registry::empty_parts::SentEmptyParts;
 use crate::registry::kind::Hooks;
 use crate::status::FieldErrors;
+use crate::validation::at::At;
 use crate::validation::edit;
 
 const UID: &str = "uid-0";
@@ -37,6 +38,12 @@ impl Base {
     fn type_id(&self) -> TypeId {
         let (group, version) = self.version.split_once('/').unwrap_or(("", &self.version));
         Schema::builtin().kind(group, version, &self.kind).expect("a kind of the schema")
+    }
+
+    /// Returns the root of an object, so that a path that its type lacks panics.
+    fn root<'v>(&self, object: &'v Value) -> At<'v, 'v> {
+        let core_event = Schema::builtin().kind("", "v1", "Event").filter(|_| self.is_new_event());
+        At::of_type(object, core_event.unwrap_or_else(|| self.type_id()))
     }
 
     fn normalized(&self, value: Value) -> Value {
@@ -97,7 +104,7 @@ impl Base {
     fn created(&self, changes: &str) -> (Value, FieldErrors) {
         let object = self.prepared(changes);
         let mut errors = FieldErrors::new();
-        self.hooks().validate_create(&object, self.namespaced, &mut errors);
+        self.hooks().validate_create(&self.root(&object), self.namespaced, &mut errors);
         let sent = changed(&self.object, changes);
         let parts = schema::typed::empty_parts(Schema::builtin(), self.type_id(), &sent);
         SentEmptyParts::new(parts).show_in(&mut errors);
@@ -119,7 +126,12 @@ impl Base {
         if status {
             (row.prepare_status)(&mut new, &old);
             keep_system_metadata(&mut new, &old);
-            row.validate_status_update(&new, &old, self.namespaced, &mut errors);
+            row.validate_status_update(
+                &self.root(&new),
+                &self.root(&old),
+                self.namespaced,
+                &mut errors,
+            );
         } else {
             if old.get("status").is_some() {
                 edit::take_from(&mut new, &old, "status");
@@ -129,7 +141,7 @@ impl Base {
             }
             (row.prepare_update)(&mut new, &old);
             keep_system_metadata(&mut new, &old);
-            row.validate_update(&new, &old, self.namespaced, &mut errors);
+            row.validate_update(&self.root(&new), &self.root(&old), self.namespaced, &mut errors);
         }
         errors
     }

@@ -3,10 +3,13 @@
 //! A kind must not rely on its caller: for any shape of input it reports an error or ignores it.
 
 use schema::Value;
+use schema::types::{Schema, Shape};
 use serde_json::json;
 
 use super::KINDS;
+use crate::registry::Catalogue;
 use crate::status::FieldErrors;
+use crate::validation::at::At;
 
 /// Every object that the golden files begin with: its group, kind and text.
 fn objects() -> impl Iterator<Item = (String, String, Value)> {
@@ -67,20 +70,80 @@ fn no_row_relies_on_the_shape_of_an_object() {
             (row.default)(&mut new);
             (row.admission.fill)(&mut new);
             (row.prepare_create)(&mut new);
-            row.validate_create(&new, true, &mut errors);
+            row.validate_create(&At::root(&new), true, &mut errors);
             let _ = (row.warnings)(&new, None);
             let strange = &strange;
             for (mut new, old) in
                 [(strange.clone(), &whole), (whole.clone(), strange), (strange.clone(), strange)]
             {
                 (row.prepare_update)(&mut new, old);
-                row.validate_update(&new, old, true, &mut errors);
+                row.validate_update(&At::root(&new), &At::root(old), true, &mut errors);
                 (row.prepare_status)(&mut new, old);
-                row.validate_status_update(&new, old, true, &mut errors);
+                row.validate_status_update(&At::root(&new), &At::root(old), true, &mut errors);
                 let _ = (row.warnings)(&new, Some(old));
             }
             tried += 1;
         }
     }
     assert!(tried > 4_000, "only {tried} objects");
+}
+
+/// Returns a value in which each field is set with a probability of `density` percent.
+fn generate(shape: &Shape, depth: usize, density: u64, random: &mut impl FnMut() -> u64) -> Value {
+    match shape {
+        Shape::Bool => json!(!random().is_multiple_of(4)),
+        Shape::Int32 | Shape::Int64 | Shape::IntOrString => json!(random() % 3),
+        Shape::List(element) | Shape::WrappedList(element) => {
+            (0..=random() % 2).map(|_| generate(element, depth, density, random)).collect()
+        }
+        Shape::Map(element) => json!({"cpu": generate(element, depth, density, random)}),
+        Shape::Object(id) | Shape::SchemaOr(id, _) if depth > 0 => {
+            let mut object = json!({});
+            // The schemas of definitions are recursive, so they get one level only.
+            let owner = Schema::builtin().get(*id);
+            let depth = if owner.short_name() == "JSONSchemaProps" { 1 } else { depth };
+            for field in &owner.fields {
+                if random() % 100 < density {
+                    let choice =
+                        usize::try_from(random()).unwrap() % field.enumeration.len().max(1);
+                    object[field.json.as_str()] = match field.enumeration.get(choice) {
+                        Some(value) => json!(value.as_str()),
+                        None => generate(&field.shape, depth - 1, density, random),
+                    };
+                }
+            }
+            object
+        }
+        Shape::Object(_) | Shape::SchemaOr(..) | Shape::Raw(_) => json!({}),
+        _ => json!(["", "1", "a"][usize::try_from(random() % 3).unwrap()]),
+    }
+}
+
+/// Reaches the rules for fields that the golden files do not set.
+#[test]
+fn validation_reads_only_fields_that_the_kind_has() {
+    let catalogue = Catalogue::built_in(Schema::builtin(), KINDS).expect("distinct paths");
+    let mut state = 1_u64;
+    let mut random = || {
+        state = state.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1);
+        state >> 33
+    };
+    for resource in catalogue.resources() {
+        let (hooks, id) = (resource.hooks, resource.stored_type_id);
+        let parts = KINDS.get(resource.group(), resource.kind()).parts;
+        for density in [30, 50, 70, 85, 100].repeat(4) {
+            let objects = [(); 2].map(|()| generate(&Shape::Object(id), 12, density, &mut random));
+            let [new, old] = objects.each_ref().map(|object| At::of_type(object, id));
+            hooks.validate_create(&new, true, &mut FieldErrors::new());
+            for old in [&old, &new] {
+                hooks.validate_update(&new, old, true, &mut FieldErrors::new());
+                hooks.validate_status_update(&new, old, true, &mut FieldErrors::new());
+                for part in parts {
+                    hooks.validate_part(part, &new, old, true, &mut FieldErrors::new());
+                }
+            }
+            (hooks.warnings)(&objects[0], Some(&objects[1]));
+            (hooks.warnings)(&objects[0], None);
+        }
+    }
 }

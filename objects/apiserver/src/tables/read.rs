@@ -5,6 +5,7 @@ use serde_json::{Value, json};
 
 use super::age::since;
 use crate::selector::LabelSelector;
+use crate::validation::field_check;
 
 /// How many ports, addresses or hosts stand in one cell.
 pub(crate) const SHOWN_MAX: usize = 3;
@@ -12,47 +13,47 @@ pub(crate) const SHOWN_MAX: usize = 3;
 static NULL: Value = Value::Null;
 
 /// The value at a path of names with dots between them; `null` where there is none.
-pub(crate) fn at<'a>(object: &'a Value, path: &str) -> &'a Value {
+pub(crate) fn at<'a>(object: &'a Value, path: &'static str) -> &'a Value {
     let mut value = object;
-    for name in path.split('.') {
+    for name in field_check::split(path) {
         value = value.get(name).unwrap_or(&NULL);
     }
     value
 }
 
 /// The first of several paths that has a value.
-pub(crate) fn first<'a>(object: &'a Value, paths: &[&str]) -> &'a Value {
+pub(crate) fn first<'a>(object: &'a Value, paths: &[&'static str]) -> &'a Value {
     paths.iter().map(|path| at(object, path)).find(|value| !value.is_null()).unwrap_or(&NULL)
 }
 
-pub(crate) fn text<'a>(object: &'a Value, path: &str) -> &'a str {
+pub(crate) fn text<'a>(object: &'a Value, path: &'static str) -> &'a str {
     at(object, path).as_str().unwrap_or_default()
 }
 
 /// The text at a path, or another where it is absent or empty.
-pub(crate) fn text_or<'a>(object: &'a Value, path: &str, otherwise: &'a str) -> &'a str {
+pub(crate) fn text_or<'a>(object: &'a Value, path: &'static str, otherwise: &'a str) -> &'a str {
     Some(text(object, path)).filter(|text| !text.is_empty()).unwrap_or(otherwise)
 }
 
 /// The text at a path, or another where it is absent; the empty text is there.
-pub(crate) fn present_or<'a>(object: &'a Value, path: &str, otherwise: &'a str) -> &'a str {
+pub(crate) fn present_or<'a>(object: &'a Value, path: &'static str, otherwise: &'a str) -> &'a str {
     at(object, path).as_str().unwrap_or(otherwise)
 }
 
-pub(crate) fn integer(object: &Value, path: &str) -> i64 {
+pub(crate) fn integer(object: &Value, path: &'static str) -> i64 {
     at(object, path).as_i64().unwrap_or_default()
 }
 
-pub(crate) fn boolean_or(object: &Value, path: &str, otherwise: bool) -> bool {
+pub(crate) fn boolean_or(object: &Value, path: &'static str, otherwise: bool) -> bool {
     at(object, path).as_bool().unwrap_or(otherwise)
 }
 
-pub(crate) fn items<'a>(object: &'a Value, path: &str) -> &'a [Value] {
+pub(crate) fn items<'a>(object: &'a Value, path: &'static str) -> &'a [Value] {
     at(object, path).as_array().map_or(&[], Vec::as_slice)
 }
 
 /// How many elements or members there are.
-pub(crate) fn count(object: &Value, path: &str) -> usize {
+pub(crate) fn count(object: &Value, path: &'static str) -> usize {
     match at(object, path) {
         Value::Array(items) => items.len(),
         Value::Object(members) => members.len(),
@@ -61,7 +62,7 @@ pub(crate) fn count(object: &Value, path: &str) -> usize {
 }
 
 /// The texts of a list.
-pub(crate) fn texts<'a>(object: &'a Value, path: &str) -> Vec<&'a str> {
+pub(crate) fn texts<'a>(object: &'a Value, path: &'static str) -> Vec<&'a str> {
     items(object, path).iter().filter_map(Value::as_str).collect()
 }
 
@@ -105,14 +106,14 @@ pub(crate) fn is_being_deleted(object: &Value) -> bool {
 }
 
 /// One member of all containers of a pod template, with commas between them.
-pub(crate) fn of_containers(object: &Value, template: &str, member: &str) -> Value {
+pub(crate) fn of_containers(object: &Value, template: &'static str, member: &'static str) -> Value {
     let containers = items(at(object, template), "spec.containers");
     let members: Vec<_> = containers.iter().map(|container| text(container, member)).collect();
     json!(members.join(","))
 }
 
 /// Labels as `a=b,c=d`, or `<none>`.
-pub(crate) fn labels(object: &Value, path: &str) -> String {
+pub(crate) fn labels(object: &Value, path: &'static str) -> String {
     let members = at(object, path).as_object().into_iter().flatten();
     let mut pairs: Vec<_> =
         members.map(|(name, value)| format!("{name}={}", value.as_str().unwrap_or(""))).collect();
@@ -122,7 +123,7 @@ pub(crate) fn labels(object: &Value, path: &str) -> String {
 }
 
 /// A label selector in its text form, `<none>` for the empty and the absent one.
-pub(crate) fn selector(object: &Value, path: &str) -> String {
+pub(crate) fn selector(object: &Value, path: &'static str) -> String {
     match LabelSelector::from_object(at(object, path)).map(|selector| selector.to_string()) {
         Err(_) => "<error>".to_owned(),
         Ok(text) if text.is_empty() => "<none>".to_owned(),

@@ -2,13 +2,17 @@
 //!
 //! Invariant: walking costs no allocation; the path becomes text only when something is wrong.
 //! Absent fields read as null, empty string, zero, false and empty list, as the typed zero values
-//! of Kubernetes do. Must not know: any kind, and what a valid value is.
+//! of Kubernetes do; `field_check` finds misspelt paths.
+//!
+//! Must not know: any kind, and what a valid value is.
 
 use std::collections::{HashMap, HashSet};
 use std::fmt::Write;
 
 use schema::Value;
+use schema::types::TypeId;
 
+use super::field_check::FieldCheck;
 use crate::status::{BadValue, FieldError, FieldErrorKind, FieldErrors};
 
 static NULL: Value = Value::Null;
@@ -28,29 +32,49 @@ pub(crate) struct At<'p, 'v> {
     pub(crate) value: &'v Value,
     above: Option<&'p At<'p, 'v>>,
     step: FieldStep<'p>,
+    check: FieldCheck,
 }
 
 impl<'p, 'v> At<'p, 'v> {
     /// The whole object.
     pub(crate) fn root(value: &'v Value) -> Self {
-        At { value, above: None, step: FieldStep::Field("") }
+        At { value, above: None, step: FieldStep::Field(""), check: FieldCheck::BUILT_IN }
+    }
+
+    /// Returns the root of an object of a built-in type, whose paths must exist in that type.
+    pub(crate) fn of_type(value: &'v Value, type_id: TypeId) -> Self {
+        At { check: FieldCheck::of_type(type_id), ..Self::root(value) }
+    }
+
+    /// Returns the root of a document that the schema does not describe, such as a file.
+    pub(crate) fn without_schema(value: &'v Value) -> Self {
+        At { check: FieldCheck::NONE, ..Self::root(value) }
     }
 
     /// The place of a field, or of a field of a field (`"spec.template"`).
-    pub(crate) fn at<'b>(&'b self, fields: &'b str) -> At<'b, 'v> {
-        At { value: reach(self.value, fields), above: Some(self), step: FieldStep::Field(fields) }
+    #[track_caller]
+    pub(crate) fn at<'b>(&'b self, fields: &'static str) -> At<'b, 'v> {
+        let (value, check) = (reach(self.value, fields), self.check.field(fields));
+        At { value, above: Some(self), step: FieldStep::Field(fields), check }
+    }
+
+    /// Returns a place that exists only in messages, and has no value. Compat: Kubernetes reports
+    /// some errors under Go's spelling (`status.Phase`), or under the path of an internal type.
+    pub(crate) fn reported_as<'b>(&'b self, fields: &'b str) -> At<'b, 'v> {
+        let step = FieldStep::Field(fields);
+        At { value: &NULL, above: Some(self), step, check: FieldCheck::BUILT_IN }
     }
 
     /// An element of a list, or the place where it would stand.
     pub(crate) fn index<'b>(&'b self, index: usize) -> At<'b, 'v> {
         let value = self.value.get(index).unwrap_or(&NULL);
-        At { value, above: Some(self), step: FieldStep::Index(index) }
+        At { value, above: Some(self), step: FieldStep::Index(index), check: self.check.element() }
     }
 
     /// An entry of a map, shown in brackets.
     pub(crate) fn key<'b>(&'b self, key: &'b str) -> At<'b, 'v> {
         let value = self.value.get(key).unwrap_or(&NULL);
-        At { value, above: Some(self), step: FieldStep::Key(key) }
+        At { value, above: Some(self), step: FieldStep::Key(key), check: self.check.element() }
     }
 
     /// The same path with another value, for what is computed.
@@ -58,7 +82,7 @@ impl<'p, 'v> At<'p, 'v> {
     where
         'v: 'b,
     {
-        At { value, above: self.above, step: self.step }
+        At { value, above: self.above, step: self.step, check: FieldCheck::BUILT_IN }
     }
 
     /// The elements of the list here; none when it is absent.
@@ -72,7 +96,15 @@ impl<'p, 'v> At<'p, 'v> {
     ) -> impl Iterator<Item = (&'v str, At<'b, 'v>)> + use<'b, 'p, 'v> {
         let map = self.value.as_object();
         map.into_iter().flatten().map(|(key, value)| {
-            (key.as_str(), At { value, above: Some(self), step: FieldStep::Key(key) })
+            (
+                key.as_str(),
+                At {
+                    value,
+                    above: Some(self),
+                    step: FieldStep::Key(key),
+                    check: self.check.element(),
+                },
+            )
         })
     }
 
@@ -117,12 +149,14 @@ impl<'p, 'v> At<'p, 'v> {
     }
 
     /// The text of a field, or "".
-    pub(crate) fn text_of(&self, fields: &str) -> &'v str {
-        reach(self.value, fields).as_str().unwrap_or("")
+    #[track_caller]
+    pub(crate) fn text_of(&self, fields: &'static str) -> &'v str {
+        self.at(fields).text()
     }
 
     /// Returns the texts that the elements of the list here have in a field.
-    pub(crate) fn texts_of(&self, fields: &str) -> HashSet<&'v str> {
+    #[track_caller]
+    pub(crate) fn texts_of(&self, fields: &'static str) -> HashSet<&'v str> {
         self.items().map(|item| item.text_of(fields)).collect()
     }
 
@@ -133,8 +167,9 @@ impl<'p, 'v> At<'p, 'v> {
     }
 
     /// Whether a field is there.
-    pub(crate) fn has(&self, fields: &str) -> bool {
-        !reach(self.value, fields).is_null()
+    #[track_caller]
+    pub(crate) fn has(&self, fields: &'static str) -> bool {
+        self.at(fields).is_set()
     }
 
     /// The path as Kubernetes writes it: `spec.containers[0].name`, `metadata.labels[a/b]`.

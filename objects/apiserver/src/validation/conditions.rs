@@ -82,7 +82,7 @@ mod tests {
             "lastTransitionTime": "2026-01-01T00:00:00Z"});
         let faults = |list: serde_json::Value| {
             let mut errors = FieldErrors::new();
-            conditions(&At::root(&json!({"c": list})).at("c"), &mut errors);
+            conditions(&At::without_schema(&json!({"c": list})).at("c"), &mut errors);
             errors.aggregate().unwrap_or_default()
         };
         assert_eq!(faults(json!([good])), "");

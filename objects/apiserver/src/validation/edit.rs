@@ -6,6 +6,8 @@
 use schema::Value;
 use serde_json::{Map, json};
 
+use super::field_check;
+
 /// Sets a field that is absent.
 pub(crate) fn fill(object: &mut Value, field: &str, value: impl Into<Value>) {
     if let Value::Object(map) = object {
@@ -65,8 +67,8 @@ pub(crate) fn is_zero(value: Option<&Value>) -> bool {
 }
 
 /// The value at fields joined by dots, if it is there.
-pub(crate) fn find<'v>(object: &'v mut Value, fields: &str) -> Option<&'v mut Value> {
-    fields.split('.').try_fold(object, |at, field| at.get_mut(field))
+pub(crate) fn find<'v>(object: &'v mut Value, fields: &'static str) -> Option<&'v mut Value> {
+    field_check::split(fields).try_fold(object, |at, field| at.get_mut(field))
 }
 
 /// The object at a field, made when it is absent. `None` when something else stands in the way.
@@ -80,14 +82,14 @@ pub(crate) fn make<'v>(object: &'v mut Value, field: &str) -> Option<&'v mut Val
 }
 
 /// Does something with every element of the list at fields joined by dots.
-pub(crate) fn each(object: &mut Value, fields: &str, edit: impl FnMut(&mut Value)) {
+pub(crate) fn each(object: &mut Value, fields: &'static str, edit: impl FnMut(&mut Value)) {
     if let Some(Value::Array(list)) = find(object, fields) {
         list.iter_mut().for_each(edit);
     }
 }
 
 /// Does something with the value at fields joined by dots, if it is there.
-pub(crate) fn with(object: &mut Value, fields: &str, edit: impl FnOnce(&mut Value)) {
+pub(crate) fn with(object: &mut Value, fields: &'static str, edit: impl FnOnce(&mut Value)) {
     if let Some(value) = find(object, fields)
         && !value.is_null()
     {
@@ -96,8 +98,8 @@ pub(crate) fn with(object: &mut Value, fields: &str, edit: impl FnOnce(&mut Valu
 }
 
 /// The text at fields joined by dots, or "".
-pub(crate) fn text<'v>(object: &'v Value, fields: &str) -> &'v str {
-    let found = fields.split('.').try_fold(object, |at, field| at.get(field));
+pub(crate) fn text<'v>(object: &'v Value, fields: &'static str) -> &'v str {
+    let found = field_check::split(fields).try_fold(object, |at, field| at.get(field));
     found.and_then(Value::as_str).unwrap_or("")
 }
 

@@ -6,6 +6,7 @@ pub(crate) mod at;
 pub(crate) mod checks;
 pub(crate) mod conditions;
 pub(crate) mod edit;
+pub(crate) mod field_check;
 pub(crate) mod ip;
 pub(crate) mod metadata;
 pub(crate) mod url;

@@ -57,7 +57,8 @@ struct RequestRule {
 
 impl RequestRule {
     fn read(rule: &Value) -> Self {
-        let list = |field: &str| texts(rule, field).into_iter().map(str::to_owned).collect();
+        let list =
+            |field: &'static str| texts(rule, field).into_iter().map(str::to_owned).collect();
         let resources = texts(rule, "resources").into_iter().map(|text| {
             let (resource, subresource) = text.split_once('/').unwrap_or((text, ""));
             (resource.to_owned(), subresource.to_owned())

@@ -15,7 +15,7 @@ use crate::validation::edit::{each, fill, with};
 const WRITES: [&str; 4] = ["*", "CONNECT", "CREATE", "UPDATE"];
 
 /// Fills in what `matchConstraints` or `matchResources` leaves out.
-pub(super) fn default_match_resources(object: &mut Value, field: &str) {
+pub(super) fn default_match_resources(object: &mut Value, field: &'static str) {
     with(object, field, |resources| {
         fill(resources, "matchPolicy", "Equivalent");
         fill(resources, "namespaceSelector", json!({}));
@@ -47,7 +47,7 @@ pub(super) fn match_resources(at: &At, errors: &mut FieldErrors) {
 
 /// Only what is created or updated can be changed on its way.
 pub(super) fn only_writes(at: &At, errors: &mut FieldErrors) {
-    let place = at.at("resourceRules.operations");
+    let place = at.reported_as("resourceRules.operations");
     for rule in at.at("resourceRules").items() {
         for operation in rule.at("operations").items() {
             if !WRITES.contains(&operation.text()) {

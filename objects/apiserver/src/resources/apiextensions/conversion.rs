@@ -203,9 +203,9 @@ fn check_map(field: &str, map: &Value) -> Result<(), String> {
     }
     let (root, mut errors) = (At::root(map), FieldErrors::new());
     match field {
-        "labels" => checks::labels(&root.at("metadata.labels").with(map), &mut errors),
+        "labels" => checks::labels(&root.reported_as("metadata.labels").with(map), &mut errors),
         // Compat: the path is in the singular.
-        _ => metadata::annotations(&root.at("metadata.annotation").with(map), &mut errors),
+        _ => metadata::annotations(&root.reported_as("metadata.annotation").with(map), &mut errors),
     }
     errors.aggregate().map_or(Ok(()), Err)
 }

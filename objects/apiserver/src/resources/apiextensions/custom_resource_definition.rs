@@ -130,7 +130,7 @@ fn names(names: &At, errors: &mut FieldErrors) {
             name.invalid(errors, format!("{before}{}", faults.join(",")));
         }
     }
-    let each = |field: &str, errors: &mut FieldErrors| {
+    let each = |field: &'static str, errors: &mut FieldErrors| {
         for name in names.at(field).items() {
             let faults = formats::dns_1035_label(name.text());
             if !faults.is_empty() {
@@ -151,8 +151,8 @@ fn conversion(conversion: &At, errors: &mut FieldErrors) {
     checks::required_one_of(&conversion.at("strategy"), errors, &["None", "Webhook"]);
     let (webhook, client) = (conversion.at("webhook"), conversion.at("webhook.clientConfig"));
     let versions = conversion.at("webhook.conversionReviewVersions");
-    let reported_client = conversion.at("webhookClientConfig");
-    let reported_versions = conversion.at("conversionReviewVersions");
+    let reported_client = conversion.reported_as("webhookClientConfig");
+    let reported_versions = conversion.reported_as("conversionReviewVersions");
     if conversion.text_of("strategy") != "Webhook" {
         let words = "should not be set when strategy is not set to Webhook";
         if client.is_set() {

@@ -173,7 +173,7 @@ fn deprecation(definition: &Value, version: &Value) -> Option<String> {
 fn facts(definition: &Value, version: &Value, stored: &str) -> ResourceFacts {
     let names = &definition["status"]["acceptedNames"];
     let (group, kind) = (text(definition, "spec.group"), text(names, "kind"));
-    let list = |name: &str| texts(names, name).into_iter().map(Name::from).collect();
+    let list = |name: &'static str| texts(names, name).into_iter().map(Name::from).collect();
     let own = |name: &str| version["subresources"][name].is_object();
     let verbs = |verbs: &[&str]| verbs.iter().copied().map(Name::from).collect::<Vec<_>>();
     let subresource = |name: &str, (group, version, kind): (&str, &str, &str)| SubresourceFacts {

@@ -81,7 +81,7 @@ pub(super) fn check_common(spec: &At, old: Option<&At>, errors: &mut FieldErrors
     let before = old.and_then(|old| old.value["spec"]["versions"].get(0).cloned());
     for part in PARTS.iter().filter(|part| part.is_common(spec)) {
         let value = part.own.split('.').fold(first, |value, name| &value[name]);
-        part.check(&spec.at(part.common).with(value), first, before.as_ref(), errors);
+        part.check(&spec.reported_as(part.common).with(value), first, before.as_ref(), errors);
     }
 }
 
@@ -243,7 +243,7 @@ fn column(column: &At, errors: &mut FieldErrors) {
         format.invalid(errors, format!("must be one of {COLUMN_FORMATS}"));
     }
     // Compat: the path is that of the internal form.
-    let (path, place) = (column.at("jsonPath"), column.at("JSONPath"));
+    let (path, place) = (column.at("jsonPath"), column.reported_as("JSONPath"));
     let place = place.with(path.value);
     if path.is_empty() {
         place.required(errors, "");

@@ -9,14 +9,14 @@ use crate::validation::checks;
 pub(super) const BEYOND_REPLICAS: &str = "cannot be greater than status.replicas";
 
 /// Counts of a status are not negative.
-pub(crate) fn counts(status: &At, fields: &[&str], errors: &mut FieldErrors) {
+pub(crate) fn counts(status: &At, fields: &[&'static str], errors: &mut FieldErrors) {
     for field in fields {
         checks::non_negative(&status.at(field), errors);
     }
 }
 
 /// No count is greater than that of all replicas, and what is available is ready.
-pub(crate) fn parts_of_replicas(status: &At, parts: &[&str], errors: &mut FieldErrors) {
+pub(crate) fn parts_of_replicas(status: &At, parts: &[&'static str], errors: &mut FieldErrors) {
     let all = status.at("replicas").int();
     for part in parts {
         if status.at(part).int() > all {

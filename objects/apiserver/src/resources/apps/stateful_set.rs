@@ -51,7 +51,8 @@ fn warnings(new: &Value, old: Option<&Value>) -> Vec<String> {
     for claim in At::root(new).at("spec.volumeClaimTemplates").items() {
         let spec = claim.at("spec").value;
         // Compat: the path has no `spec` on a create, and `Spec` on an update.
-        let shown = if old.is_some() { claim.at("Spec").with(spec) } else { claim.with(spec) };
+        let shown =
+            if old.is_some() { claim.reported_as("Spec").with(spec) } else { claim.with(spec) };
         warnings_of_spec(&shown, &mut warnings);
     }
     let kept = new.pointer("/spec/revisionHistoryLimit").and_then(Value::as_i64);
@@ -165,7 +166,7 @@ fn selector_and_template(spec: &At, errors: &mut FieldErrors) {
         let claimed = with_claimed_volumes(spec.value);
         let whole = claimed.as_ref().map_or(template, |value| template.with(value));
         pod::validate_template(&whole, errors);
-        checks::labels(&template.at("labels").with(labels.value), errors);
+        checks::labels(&template.reported_as("labels").with(labels.value), errors);
     } else {
         selector.invalid_as(errors, checks::selector_shown(&selector), "");
     }

@@ -52,7 +52,7 @@ fn template(template: &At, selector: &LabelSelector, errors: &mut FieldErrors) {
 pub(super) fn strategy_shown(strategy: &At, fields: [(&str, &str); 2]) -> BadValue {
     let kind = Value::from(strategy.text_of("type"));
     let rolling = strategy.at("rollingUpdate");
-    let field = |(name, absent): (&str, &str)| {
+    let field = |(name, absent): (&'static str, &str)| {
         let (first, rest) = name.split_at(1);
         let value = rolling.at(name).value;
         let shown = if value.is_null() { absent.to_owned() } else { value.to_string() };

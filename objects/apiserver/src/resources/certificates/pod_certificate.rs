@@ -159,7 +159,7 @@ fn names(leaf: &Certificate, chain: &At, errors: &mut FieldErrors) {
 
 /// The key that a certificate was asked for.
 fn requested_key(spec: &At) -> Option<Vec<u8>> {
-    let bytes = |field: &str| STANDARD.decode(spec.text_of(field)).unwrap_or_default();
+    let bytes = |field: &'static str| STANDARD.decode(spec.text_of(field)).unwrap_or_default();
     match spec.at("stubPKCS10Request").is_empty() {
         true => Some(bytes("pkixPublicKey")),
         false => CertificateRequest::key_in(&bytes("stubPKCS10Request")).ok(),

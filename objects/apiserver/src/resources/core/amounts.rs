@@ -82,7 +82,7 @@ pub(crate) fn resource_quantity(name: &str, at: &At, errors: &mut FieldErrors) {
 
 /// Rounds the amounts at fields joined by dots up to whole thousandths, as all lists of resources
 /// of the core group have them.
-pub(crate) fn round_up(object: &mut Value, fields: &str) {
+pub(crate) fn round_up(object: &mut Value, fields: &'static str) {
     const THOUSANDTHS: i64 = -3;
     let Some(Value::Object(amounts)) = edit::find(object, fields) else { return };
     for amount in amounts.values_mut() {

@@ -19,7 +19,7 @@ pub(super) fn decoded_len(text: &str) -> usize {
 }
 
 /// What was sealed stays: the seal itself, and the data.
-pub(super) fn locked(new: &At, old: &At, fields: &[&str], errors: &mut FieldErrors) {
+pub(super) fn locked(new: &At, old: &At, fields: &[&'static str], errors: &mut FieldErrors) {
     const WORDS: &str = "field is immutable when `immutable` is set";
     if !old.at("immutable").flag() {
         return;

@@ -64,7 +64,7 @@ pub(crate) fn shared(event: &At, controller: &str, errors: &mut FieldErrors) {
     if involved.is_empty() && !matches!(namespace, "default" | "kube-system") {
         involved.invalid_as(errors, "", ELSEWHERE);
     }
-    let reporter = event.at(controller).with(event.at("reportingComponent").value);
+    let reporter = event.reported_as(controller).with(event.at("reportingComponent").value);
     checks::required(&reporter, errors);
     checks::format(&reporter, errors, formats::qualified_name);
     for (field, most) in [("reportingInstance", 128), ("action", 128), ("reason", 128)] {

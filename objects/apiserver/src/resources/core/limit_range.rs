@@ -84,7 +84,7 @@ fn limit_names(limit: &At, kind: &str, errors: &mut FieldErrors) {
             }
         }
     }
-    let storage = |field: &str| limit.at(field).value.get("storage").is_some();
+    let storage = |field: &'static str| limit.at(field).value.get("storage").is_some();
     if kind == "PersistentVolumeClaim" && !storage("min") && !storage("max") {
         limit.at("limits").required(
             errors,

@@ -111,7 +111,8 @@ fn fill_pod(pod: &mut Value, range: &[Value]) {
         ("limits", defaults_of(range, "default"), "limit"),
     ];
     for (list, called) in CONTAINERS {
-        edit::each(pod, &format!("spec.{list}"), |container| {
+        let Some(spec) = edit::find(pod, "spec") else { continue };
+        edit::each(spec, list, |container| {
             for (side, defaults, noun) in &sides {
                 let filled = fill_container(container, side, defaults);
                 if !filled.is_empty() {

@@ -157,7 +157,7 @@ fn finalizers(namespace: &At, errors: &mut FieldErrors) {
 }
 
 fn status(new: &At, _: &At, errors: &mut FieldErrors) {
-    let (phase, place) = (new.at("status.phase"), new.at("status.Phase"));
+    let (phase, place) = (new.at("status.phase"), new.reported_as("status.Phase"));
     let (wanted, state) = if new.has("metadata.deletionTimestamp") {
         ("Terminating", "is not empty")
     } else {

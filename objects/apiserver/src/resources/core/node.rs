@@ -125,7 +125,10 @@ fn warnings(new: &Value, old: Option<&Value>) -> Vec<String> {
 
 fn create(node: &At, errors: &mut FieldErrors) {
     // Compat: the path says metadata.
-    taints::validate(&node.at("metadata.taints").with(node.at("spec.taints").value), errors);
+    taints::validate(
+        &node.reported_as("metadata.taints").with(node.at("spec.taints").value),
+        errors,
+    );
     resources(node, errors);
     declared_features(&node.at("status.declaredFeatures"), errors);
     let networks = node.at("spec.podCIDRs");
@@ -168,7 +171,7 @@ fn resources(node: &At, errors: &mut FieldErrors) {
     for list in ["status.capacity", "status.allocatable"] {
         let list = node.at(list);
         for (name, amount) in list.entries() {
-            amounts::resource_quantity(name, &list.at(name).with(amount.value), errors);
+            amounts::resource_quantity(name, &list.reported_as(name).with(amount.value), errors);
         }
     }
 }
@@ -190,7 +193,7 @@ fn update(new: &At, old: &At, errors: &mut FieldErrors) {
     if !was.is_empty() && networks.value != was.value {
         networks.forbidden(errors, "node updates may not change podCIDR except from \"\" to valid");
     }
-    taints::validate(&new.at("metadata.taints").with(new.at("spec.taints").value), errors);
+    taints::validate(&new.reported_as("metadata.taints").with(new.at("spec.taints").value), errors);
     let (provider, before) = (new.at("spec.providerID"), old.text_of("spec.providerID"));
     if !before.is_empty() && provider.text() != before {
         let word = if provider.is_empty() { "cleared" } else { "modified" };

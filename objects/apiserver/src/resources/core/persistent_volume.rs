@@ -45,7 +45,7 @@ pub(crate) const KIND: Kind = Kind {
                 .any(|name| new.at("spec").at(name).value != old.at("spec").at(name).value)
             {
                 let words = "spec.persistentvolumesource is immutable after creation";
-                new.at("spec.persistentvolumesource").forbidden(errors, words);
+                new.reported_as("spec.persistentvolumesource").forbidden(errors, words);
             }
             let field = "spec.volumeMode";
             checks::immutable(&new.at(field), &old.at(field), errors);
@@ -88,7 +88,7 @@ fn warnings(volume: &At) -> Vec<String> {
     }
     for (source, shown, words) in pod::old_ways::GONE_SOURCES {
         if spec.has(source) && !SOURCES_WITHOUT_WARNING.contains(&source) {
-            warnings.push(format!("{}: {words}", spec.at(shown).path()));
+            warnings.push(format!("{}: {words}", spec.reported_as(shown).path()));
         }
     }
     warnings

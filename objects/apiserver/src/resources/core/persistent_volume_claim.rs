@@ -228,7 +228,7 @@ fn update_claim(new: &At, old: &At, errors: &mut FieldErrors) {
     }
     // Compat: the path is without its beginning.
     let (mode, before) = (spec.at("volumeMode"), was.at("volumeMode"));
-    checks::immutable(&new.at("volumeMode").with(mode.value), &before, errors);
+    checks::immutable(&new.reported_as("volumeMode").with(mode.value), &before, errors);
 }
 
 const COLUMNS: Printer = Printer::of(&[

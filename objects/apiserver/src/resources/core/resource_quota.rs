@@ -113,7 +113,7 @@ fn scope_selector(selector: &At, errors: &mut FieldErrors) {
             "Exists" | "DoesNotExist" if !values.is_empty() => {
                 let words = "must be no value when `operator` is 'Exist' or 'DoesNotExist' for \
                     scope selector";
-                list.at("values").with(values.value).invalid(errors, words);
+                list.reported_as("values").with(values.value).invalid(errors, words);
             }
             "In" | "NotIn" | "Exists" | "DoesNotExist" => {}
             text => {

@@ -113,7 +113,7 @@ fn source(volume: &At, pod_name: Option<&str>, errors: &mut FieldErrors) {
                 "cephfs" => "cephFS",
                 name => name,
             };
-            volume.at(shown).forbidden(errors, "may not specify more than 1 volume type");
+            volume.reported_as(shown).forbidden(errors, "may not specify more than 1 volume type");
         } else {
             look_into(name, &source, volume, pod_name, errors);
         }
@@ -187,7 +187,7 @@ fn host_path(source: &At, errors: &mut FieldErrors) {
     }
 }
 
-fn files(source: &At, name: &str, errors: &mut FieldErrors) {
+fn files(source: &At, name: &'static str, errors: &mut FieldErrors) {
     checks::required(&source.at(name), errors);
     mode(&source.at("defaultMode"), errors);
     for item in source.at("items").items() {
@@ -210,7 +210,7 @@ fn key_to_path(item: &At, errors: &mut FieldErrors) {
 
 fn shown_file(file: &At, list: &At, errors: &mut FieldErrors) {
     // Compat: the paths do not say which item.
-    let path = list.at("path").with(file.at("path").value);
+    let path = list.reported_as("path").with(file.at("path").value);
     if checks::required(&path, errors) {
         file_path(&path, errors);
     }
@@ -231,7 +231,7 @@ fn shown_file(file: &At, list: &At, errors: &mut FieldErrors) {
             list.required(errors, "one of fieldRef and resourceFieldRef is required");
         }
     }
-    mode(&list.at("mode").with(file.at("mode").value), errors);
+    mode(&list.reported_as("mode").with(file.at("mode").value), errors);
 }
 
 fn projected(source: &At, errors: &mut FieldErrors) {
@@ -293,7 +293,7 @@ fn service_token(source: &At, token: &At, errors: &mut FieldErrors) {
     } else if expiration.int() > 1 << 32 {
         expiration.invalid(errors, "may not specify a duration larger than 2^32 seconds");
     }
-    let path = source.at("path").with(token.at("path").value);
+    let path = source.reported_as("path").with(token.at("path").value);
     if checks::required(&path, errors) {
         file_path(&path, errors);
     }

@@ -93,7 +93,7 @@ fn update(new: &At, old: &At, errors: &mut FieldErrors) {
         checks::immutable_text(&new.at(field), &old.at(field), errors);
     }
     let (reporter, was) = (new.at("reportingComponent"), old.at("reportingComponent"));
-    let shown = new.at("reportingController");
+    let shown = new.reported_as("reportingController");
     checks::immutable_text(&shown.with(reporter.value), &was, errors);
 }
 
@@ -117,8 +117,9 @@ fn in_go(part: &At) -> BadValue {
         return BadValue::Value(Value::Null);
     }
     let fields = if path == "source" { SOURCE } else { REFERENCE };
-    let shown =
-        |(field, name): &(&str, &str)| format!("\"{name}\":{}", Value::from(part.text_of(field)));
+    let shown = |(field, name): &(&'static str, &str)| {
+        format!("\"{name}\":{}", Value::from(part.text_of(field)))
+    };
     let shown: Vec<String> = fields.iter().map(shown).collect();
     BadValue::Raw(format!("{{{}}}", shown.join(",")))
 }

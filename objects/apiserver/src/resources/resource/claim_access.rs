@@ -82,7 +82,7 @@ impl Behaviour for ClaimAccess {
 }
 
 /// Returns the index of the first item of a list in which a flag is true.
-fn first_with_flag(object: &Value, list: &str, flag: &str) -> Option<usize> {
+fn first_with_flag(object: &Value, list: &'static str, flag: &'static str) -> Option<usize> {
     At::root(object).at(list).items().position(|item| item.at(flag).flag())
 }
 

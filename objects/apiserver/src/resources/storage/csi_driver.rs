@@ -24,7 +24,7 @@ pub(crate) const KIND: Kind = Kind {
         update: |new, old, errors| {
             let (spec, was) = (new.at("spec"), old.at("spec"));
             driver(&spec, errors);
-            let shown = spec.at("attachedRequired");
+            let shown = spec.reported_as("attachedRequired");
             checks::immutable(
                 &shown.with(spec.at("attachRequired").value),
                 &was.at("attachRequired"),

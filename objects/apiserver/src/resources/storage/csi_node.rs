@@ -77,7 +77,7 @@ fn update_node(new: &At, old: &At, errors: &mut FieldErrors) {
         };
         let fixed = ["nodeID", "topologyKeys"];
         if fixed.iter().any(|field| now.at(field).value != before.at(field).value) {
-            let field = |name: &str| now.at(name).value.to_string();
+            let field = |name: &'static str| now.at(name).value.to_string();
             let shown = format!(
                 "{{\"Name\":{},\"NodeID\":{},\"TopologyKeys\":{},\"Allocatable\":{}}}",
                 field("name"),

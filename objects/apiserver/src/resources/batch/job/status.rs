@@ -62,7 +62,7 @@ impl StatusChange<'_, '_> {
     }
 
     /// Whether one of the conditions or fields has changed.
-    fn of(&self, names: &[&str]) -> bool {
+    fn of(&self, names: &[&'static str]) -> bool {
         names.iter().any(|name| {
             holds(&self.was, name) != self.is(name)
                 || self.was.at(name).value != self.status.at(name).value

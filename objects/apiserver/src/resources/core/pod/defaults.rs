@@ -58,7 +58,7 @@ pub(crate) fn pod_spec(spec: &mut Value) {
 }
 
 /// Fills a template that stands at a field of a spec.
-pub(crate) fn template(object: &mut Value, fields: &str) {
+pub(crate) fn template(object: &mut Value, fields: &'static str) {
     if let Some(template) = find(object, fields)
         && let Some(spec) = make(template, "spec")
     {

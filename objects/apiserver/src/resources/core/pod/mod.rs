@@ -230,9 +230,9 @@ fn create(pod: &At, errors: &mut FieldErrors) {
 pub(crate) fn validate_template(template: &At, errors: &mut FieldErrors) {
     let metadata = template.at("metadata");
     // Compat: the paths leave `metadata` out.
-    checks::labels(&template.at("labels").with(metadata.at("labels").value), errors);
+    checks::labels(&template.reported_as("labels").with(metadata.at("labels").value), errors);
     let annotations = metadata.at("annotations").value;
-    let shown = template.at("annotations");
+    let shown = template.reported_as("annotations");
     let annotations = shown.with(annotations);
     metadata::annotations(&annotations, errors);
     apparmor::annotations(&annotations, &template.at("spec"), errors);

@@ -41,13 +41,13 @@ fn folders(container: &At, context: &PodContext, errors: &mut FieldErrors) {
         // Compat: what follows is said of the list, not of the mount.
         let (part, expression) = (mount.at("subPath"), mount.at("subPathExpr"));
         if !part.is_empty() {
-            volumes::relative_path(&list.at("subPath").with(part.value), errors);
+            volumes::relative_path(&list.reported_as("subPath").with(part.value), errors);
         }
         if !expression.is_empty() {
             if !part.is_empty() {
                 expression.invalid(errors, "subPathExpr and subPath are mutually exclusive");
             }
-            volumes::relative_path(&list.at("subPathExpr").with(expression.value), errors);
+            volumes::relative_path(&list.reported_as("subPathExpr").with(expression.value), errors);
         }
         propagation(&list, &mount, container, errors);
         read_only_below(&list, &mount, errors);
@@ -55,7 +55,7 @@ fn folders(container: &At, context: &PodContext, errors: &mut FieldErrors) {
 }
 
 fn propagation(list: &At, mount: &At, container: &At, errors: &mut FieldErrors) {
-    let place = list.at("mountPropagation");
+    let place = list.reported_as("mountPropagation");
     let mode = place.with(mount.at("mountPropagation").value);
     if mode.is_set() {
         checks::one_of(&mode, errors, &["Bidirectional", "HostToContainer", "None"]);
@@ -68,7 +68,7 @@ fn propagation(list: &At, mount: &At, container: &At, errors: &mut FieldErrors) 
 
 /// Whether mounts below this one are read-only too.
 fn read_only_below(list: &At, mount: &At, errors: &mut FieldErrors) {
-    let place = list.at("recursiveReadOnly");
+    let place = list.reported_as("recursiveReadOnly");
     let mode = place.with(mount.at("recursiveReadOnly").value);
     if !mode.is_set() {
         return;

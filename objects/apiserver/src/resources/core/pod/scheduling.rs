@@ -181,7 +181,7 @@ pub(super) fn topology_spread(list: &At, errors: &mut FieldErrors) {
         checks::one_of(&action, errors, &["DoNotSchedule", "ScheduleAnyway"]);
         let (key, when) = (topology.text(), action.text());
         if last_index.get(&(key, when)) != Some(&index) {
-            let place = constraint.at("{topologyKey, whenUnsatisfiable}");
+            let place = constraint.reported_as("{topologyKey, whenUnsatisfiable}");
             place.duplicate_as(errors, format!("{{{key}, {when}}}"));
         }
         let domains = constraint.at("minDomains");

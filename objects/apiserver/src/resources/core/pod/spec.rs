@@ -197,7 +197,7 @@ fn host_users(spec: &At, errors: &mut FieldErrors) {
         [("hostNetwork", "hostNetwork"), ("hostPID", "HostPID"), ("hostIPC", "HostIPC")]
     {
         if spec.at(field).flag() {
-            spec.at(shown).forbidden(errors, "when `hostUsers` is false");
+            spec.reported_as(shown).forbidden(errors, "when `hostUsers` is false");
         }
     }
 }

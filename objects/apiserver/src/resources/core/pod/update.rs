@@ -144,7 +144,11 @@ pub(super) fn validate_status(new: &At, old: &At, errors: &mut FieldErrors) {
     for condition in status.at("conditions").items() {
         let kind = condition.at("type");
         // Compat: the path has the name in Go.
-        checks::format(&condition.at("Type").with(kind.value), errors, formats::qualified_name);
+        checks::format(
+            &condition.reported_as("Type").with(kind.value),
+            errors,
+            formats::qualified_name,
+        );
     }
     let nominated = status.at("nominatedNodeName");
     if nominated.text() != was.text_of("nominatedNodeName") {

@@ -37,7 +37,7 @@ pub(crate) fn pod_name(object: &Value) -> Vec<String> {
 }
 
 /// Warnings of a template, when it is new or has changed.
-pub(crate) fn template(new: &Value, old: Option<&Value>, path: &str) -> Vec<String> {
+pub(crate) fn template(new: &Value, old: Option<&Value>, path: &'static str) -> Vec<String> {
     let mut warnings = Vec::new();
     let root = At::root(new);
     let now = root.at(path);
@@ -94,7 +94,7 @@ fn volumes(spec: &At, warnings: &mut Vec<String>) {
     for volume in spec.at("volumes").items() {
         for (source, shown, words) in old_ways::GONE_SOURCES {
             if volume.has(source) {
-                warnings.push(format!("{}: {words}", volume.at(shown).path()));
+                warnings.push(format!("{}: {words}", volume.reported_as(shown).path()));
             }
         }
         persistent_volume_claim::warnings_of_spec(
@@ -122,7 +122,7 @@ fn placement(spec: &At, warnings: &mut Vec<String>) {
     }
 }
 
-fn given_twice(list: &At, field: &str, warnings: &mut Vec<String>) {
+fn given_twice(list: &At, field: &'static str, warnings: &mut Vec<String>) {
     let mut seen = HashSet::new();
     for item in list.items() {
         let text = item.text_of(field);

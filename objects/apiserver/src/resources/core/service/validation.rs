@@ -217,7 +217,7 @@ fn port_numbers(ports: &At, kind: &str, errors: &mut FieldErrors) {
 fn balancer(spec: &At, kind: &str, errors: &mut FieldErrors) {
     const ONLY: &str = "may only be used when `type` is 'LoadBalancer'";
     let (ranges, shown) =
-        (spec.at("loadBalancerSourceRanges"), spec.at("LoadBalancerSourceRanges"));
+        (spec.at("loadBalancerSourceRanges"), spec.reported_as("LoadBalancerSourceRanges"));
     let shown = shown.with(ranges.value);
     if !shown.is_empty() && kind != "LoadBalancer" {
         shown.forbidden(errors, ONLY);

@@ -46,12 +46,14 @@ fn status_of<'a>(pod: &'a Value, container: &str) -> &'a Value {
 fn follow(pod: &Value, container: &Value, words: &[&str]) -> ScriptRun {
     let mut environment =
         vec![("HOSTNAME", text_or(pod, "spec.hostname", text(pod, "metadata.name")))];
+    // The pod's author chooses these paths, so they may name any field.
+    let field = |path: &str| path.split('.').fold(pod, |value, name| &value[name]);
     for variable in items(container, "env") {
         let path = text(variable, "valueFrom.fieldRef.fieldPath");
         let value = match path.trim_end_matches("']").split_once("['") {
             _ if variable["valueFrom"].is_null() => Some(text(variable, "value")),
-            Some((map, key)) => at(pod, map)[key].as_str(),
-            None => at(pod, path).as_str(),
+            Some((map, key)) => field(map)[key].as_str(),
+            None => field(path).as_str(),
         };
         environment.extend(value.map(|value| (text(variable, "name"), value)));
     }
