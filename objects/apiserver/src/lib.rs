@@ -11,6 +11,7 @@ pub mod cache;
 mod calls;
 pub mod encryption;
 mod fairness;
+mod metrics;
 pub mod registry;
 pub mod resources;
 pub mod rest;

@@ -25,6 +25,7 @@ use self::open_api::ExtensionOpenApi;
 use self::priorities::Priorities;
 pub(crate) use self::server::ExtensionServer;
 use crate::access::path::{self, Path};
+use crate::metrics::{Family, MetricFamily};
 
 /// A group version that an extension server serves, and what is known of it.
 #[derive(Debug, Clone)]
@@ -108,14 +109,12 @@ impl Aggregator {
     }
 
     /// Its part of `/metrics`.
-    pub(crate) fn metrics(&self) -> String {
-        const NAME: &str = "aggregator_unavailable_apiservice";
-        let mut page =
-            format!("# HELP {NAME} 1 while an extension server is down.\n# TYPE {NAME} gauge\n");
+    pub(crate) fn metrics(&self) -> MetricFamily {
+        let help = "1 while an extension server is down.";
+        let unavailable = Family::gauge("aggregator_unavailable_apiservice", help, ["name"]);
         for (name, extension) in self.extensions().iter() {
-            let is_down = u8::from(!extension.findings.is_available);
-            page += &format!("{NAME}{{name=\"{name}\"}} {is_down}\n");
+            unavailable.series([name]).set((!extension.findings.is_available).into());
         }
-        page
+        unavailable.collect()
     }
 }

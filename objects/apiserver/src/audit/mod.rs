@@ -20,6 +20,8 @@ pub use writer::AuditMode;
 
 use writer::AuditQueue;
 
+use crate::metrics::{Family, MetricFamily};
+
 /// How long a request waits for the disk at most.
 const WAIT_MAX: Duration = Duration::from_secs(5);
 
@@ -48,13 +50,16 @@ impl AuditLog {
     }
 
     /// Its metrics, with kube-apiserver's names.
-    pub(crate) fn metrics(&self) -> String {
+    pub(crate) fn metrics(&self) -> [MetricFamily; 2] {
         let [written, lost] = self.lines.counts().read();
-        let row = |name: &str, help: &str, count: u64| {
-            let name = format!("apiserver_audit_{name}");
-            format!("# HELP {name} {help}\n# TYPE {name} counter\n{name} {count}\n")
+        let counter = |name, help, count| {
+            let family = Family::counter(name, help, []);
+            family.series([]).inc_by(count);
+            family.collect()
         };
-        row("event_total", "Audit events written.", written)
-            + &row("error_total", "Audit events that were lost.", lost)
+        [
+            counter("apiserver_audit_event_total", "Audit events written.", written),
+            counter("apiserver_audit_error_total", "Audit events that were lost.", lost),
+        ]
     }
 }

@@ -1,11 +1,12 @@
 //! Metrics of priority and fairness. Compat: names and labels are kube-apiserver's.
 
-use std::fmt::{self, Write as _};
-use std::sync::atomic::AtomicI64;
-use std::sync::atomic::Ordering::Relaxed;
+use std::collections::HashSet;
 use std::time::Duration;
 
-use super::{Fairness, FlowTable, RequestClass};
+use schema::types::Name;
+
+use super::{Fairness, FlowTable};
+use crate::metrics::{Family, Histogram, IntCounter, IntGauge, MetricFamily};
 
 /// Upper bounds of the buckets of waiting times, in seconds.
 const WAIT_BOUNDS: [f64; 13] = [0., 0.005, 0.02, 0.05, 0.1, 0.2, 0.5, 1., 2., 5., 10., 15., 30.];
@@ -22,122 +23,135 @@ pub(super) enum RejectReason {
 /// The labels of the reasons, in their order.
 const REASONS: [&str; 4] = ["concurrency-limit", "queue-full", "time-out", "cancelled"];
 
+/// The metrics of all schemas. The first two labels of each are the schema and its level.
+#[derive(Debug)]
+pub(super) struct FlowMetrics {
+    waiting: Family<IntGauge, 2>,
+    running: Family<IntGauge, 2>,
+    seats: Family<IntGauge, 2>,
+    started: Family<IntCounter, 2>,
+    rejected: Family<IntCounter, 3>,
+    waits: Family<Histogram, 3>,
+}
+
 /// The counters of one schema.
-#[derive(Debug, Default)]
+#[derive(Debug)]
 pub(super) struct FlowCounters {
-    waiting: AtomicI64,
-    running: AtomicI64,
-    seats: AtomicI64,
-    rejected: [AtomicI64; REASONS.len()],
-    /// Requests that started, by their waiting time; the last bucket has no bound.
-    started: [AtomicI64; WAIT_BOUNDS.len() + 1],
-    waited_micros: AtomicI64,
+    waiting: IntGauge,
+    running: IntGauge,
+    seats: IntGauge,
+    started: IntCounter,
+    rejected: [IntCounter; REASONS.len()],
+    waits: Histogram,
+}
+
+impl FlowMetrics {
+    pub(super) fn new() -> Self {
+        let labels @ [schema, level] = ["flow_schema", "priority_level"];
+        let gauge = |name, help| Family::gauge(&prefixed(name), help, labels);
+        Self {
+            waiting: gauge("current_inqueue_requests", "Requests waiting."),
+            running: gauge("current_executing_requests", "Requests running."),
+            seats: gauge("current_executing_seats", "Seats taken."),
+            started: Family::counter(
+                &prefixed("dispatched_requests_total"),
+                "Requests started.",
+                labels,
+            ),
+            rejected: Family::counter(
+                &prefixed("rejected_requests_total"),
+                "Requests that never started.",
+                [schema, level, "reason"],
+            ),
+            waits: Family::histogram(
+                &prefixed("request_wait_duration_seconds"),
+                "Time in a queue.",
+                [schema, level, "execute"],
+                &WAIT_BOUNDS,
+            ),
+        }
+    }
+
+    /// Returns the counters of a schema. They keep their values while it has the same level.
+    pub(super) fn counters(&self, schema: &str, level: &str) -> FlowCounters {
+        FlowCounters {
+            waiting: self.waiting.series([schema, level]),
+            running: self.running.series([schema, level]),
+            seats: self.seats.series([schema, level]),
+            started: self.started.series([schema, level]),
+            rejected: REASONS.map(|reason| self.rejected.series([schema, level, reason])),
+            waits: self.waits.series([schema, level, "true"]),
+        }
+    }
+
+    /// Removes the series of schemas that are not in the table, or have another level there.
+    pub(super) fn retain(&self, table: &FlowTable) {
+        let classes = table.classes.iter().map(|class| (&*class.name, &*class.level.name));
+        let classes: HashSet<(&str, &str)> = classes.collect();
+        let is_configured = |labels: &[Name]| classes.contains(&(&*labels[0], &*labels[1]));
+        self.waiting.retain(is_configured);
+        self.running.retain(is_configured);
+        self.seats.retain(is_configured);
+        self.started.retain(is_configured);
+        self.rejected.retain(is_configured);
+        self.waits.retain(is_configured);
+    }
 }
 
 impl FlowCounters {
     pub(super) fn add_waiting(&self, requests: i64) {
-        self.waiting.fetch_add(requests, Relaxed);
+        self.waiting.add(requests);
     }
 
     pub(super) fn rejected(&self, reason: RejectReason) {
-        self.rejected[reason as usize].fetch_add(1, Relaxed);
+        self.rejected[reason as usize].inc();
     }
 
     pub(super) fn started(&self, seats: u64, waited: Duration) {
-        let bucket = WAIT_BOUNDS.iter().take_while(|bound| **bound < waited.as_secs_f64()).count();
-        self.started[bucket].fetch_add(1, Relaxed);
-        self.waited_micros.fetch_add(waited.as_micros() as i64, Relaxed);
-        self.running.fetch_add(1, Relaxed);
-        self.seats.fetch_add(seats.cast_signed(), Relaxed);
+        self.started.inc();
+        self.waits.observe(waited.as_secs_f64());
+        self.running.inc();
+        self.seats.add(seats.cast_signed());
     }
 
     pub(super) fn ended(&self, seats: u64) {
-        self.running.fetch_sub(1, Relaxed);
-        self.seats.fetch_sub(seats.cast_signed(), Relaxed);
-    }
-
-    /// The requests in the first so many buckets.
-    fn started_in(&self, buckets: usize) -> i64 {
-        self.started.iter().take(buckets).map(|count| count.load(Relaxed)).sum()
+        self.running.dec();
+        self.seats.sub(seats.cast_signed());
     }
 }
 
 impl Fairness {
     /// Its part of `/metrics`.
-    pub(crate) fn metrics(&self) -> String {
-        let (table, mut page) = (self.table.load(), String::new());
-        for write in [write_levels, write_requests, write_waits] {
-            write(&table, &mut page).expect("a string takes everything");
-        }
-        page
-    }
-}
-
-/// Writes the head of a family, and returns its whole name.
-fn family(page: &mut String, name: &str, sort: &str, help: &str) -> String {
-    let name = format!("apiserver_flowcontrol_{name}");
-    *page += &format!("# HELP {name} {help}\n# TYPE {name} {sort}\n");
-    name
-}
-
-fn labels(class: &RequestClass) -> String {
-    format!("flow_schema=\"{}\",priority_level=\"{}\"", class.name, class.level.name)
-}
-
-fn write_levels(table: &FlowTable, page: &mut String) -> fmt::Result {
-    let families = [
-        ("nominal_limit_seats", "Seats of a level by its shares."),
-        ("lower_limit_seats", "Seats that a level never lends."),
-        ("upper_limit_seats", "Seats that a level has with all that it may borrow."),
-        ("current_limit_seats", "Seats that a level has now."),
-    ];
-    for (index, (name, help)) in families.into_iter().enumerate() {
-        let name = family(page, name, "gauge", help);
-        for level in table.levels.values() {
+    pub(crate) fn metrics(&self) -> Vec<MetricFamily> {
+        let limits = [
+            ("nominal_limit_seats", "Seats of a level by its shares."),
+            ("lower_limit_seats", "Seats that a level never lends."),
+            ("upper_limit_seats", "Seats that a level has with all that it may borrow."),
+            ("current_limit_seats", "Seats that a level has now."),
+        ];
+        let limits =
+            limits.map(|(name, help)| Family::gauge(&prefixed(name), help, ["priority_level"]));
+        for level in self.table.load().levels.values() {
             let (settings, limit) = level.limits();
-            let seats = [settings.nominal, settings.lower, settings.upper, limit][index];
-            writeln!(page, "{name}{{priority_level=\"{}\"}} {seats}", level.name)?;
+            let seats = [settings.nominal, settings.lower, settings.upper, limit];
+            for (family, seats) in limits.iter().zip(seats) {
+                family.series([&level.name]).set(seats.try_into().unwrap_or(i64::MAX));
+            }
         }
+        let FlowMetrics { waiting, running, seats, started, rejected, waits } = &self.metrics;
+        let gauges = limits
+            .iter()
+            .map(Family::collect)
+            .chain([waiting, running, seats].map(Family::collect));
+        let counters = [
+            started.collect(),
+            rejected.collect_if(|counter| counter.get() > 0),
+            waits.collect_if(|histogram| histogram.get_sample_count() > 0),
+        ];
+        gauges.chain(counters).collect()
     }
-    Ok(())
 }
 
-fn write_requests(table: &FlowTable, page: &mut String) -> fmt::Result {
-    let mut write = |name, sort, help, read: fn(&FlowCounters) -> i64| {
-        let name = family(page, name, sort, help);
-        let mut classes = table.classes.iter();
-        classes.try_for_each(|it| writeln!(page, "{name}{{{}}} {}", labels(it), read(&it.counters)))
-    };
-    write("current_inqueue_requests", "gauge", "Requests waiting.", |it| it.waiting.load(Relaxed))?;
-    write("current_executing_requests", "gauge", "Requests running.", |it| {
-        it.running.load(Relaxed)
-    })?;
-    write("current_executing_seats", "gauge", "Seats taken.", |it| it.seats.load(Relaxed))?;
-    write("dispatched_requests_total", "counter", "Requests started.", |it| {
-        it.started_in(usize::MAX)
-    })?;
-    let name = family(page, "rejected_requests_total", "counter", "Requests that never started.");
-    for class in &table.classes {
-        let counts = class.counters.rejected.iter().map(|count| count.load(Relaxed));
-        for (count, reason) in counts.zip(REASONS).filter(|(count, _)| *count > 0) {
-            writeln!(page, "{name}{{{},reason=\"{reason}\"}} {count}", labels(class))?;
-        }
-    }
-    Ok(())
-}
-
-fn write_waits(table: &FlowTable, page: &mut String) -> fmt::Result {
-    let name = family(page, "request_wait_duration_seconds", "histogram", "Time in a queue.");
-    for class in table.classes.iter().filter(|it| it.counters.started_in(usize::MAX) > 0) {
-        let (counters, labels) = (&class.counters, format!("execute=\"true\",{}", labels(class)));
-        for (buckets, bound) in (1..).zip(WAIT_BOUNDS) {
-            let count = counters.started_in(buckets);
-            writeln!(page, "{name}_bucket{{{labels},le=\"{bound}\"}} {count}")?;
-        }
-        let count = counters.started_in(usize::MAX);
-        let seconds = counters.waited_micros.load(Relaxed) as f64 / 1e6;
-        writeln!(page, "{name}_bucket{{{labels},le=\"+Inf\"}} {count}")?;
-        writeln!(page, "{name}_sum{{{labels}}} {seconds}\n{name}_count{{{labels}}} {count}")?;
-    }
-    Ok(())
+fn prefixed(name: &str) -> String {
+    format!("apiserver_flowcontrol_{name}")
 }

@@ -27,7 +27,7 @@ use serde::Deserialize as _;
 
 use self::level::PriorityLevel;
 pub(crate) use self::level::Ticket;
-use self::metrics::FlowCounters;
+use self::metrics::{FlowCounters, FlowMetrics};
 use self::rules::FlowRule;
 use self::shares::LevelSettings;
 use crate::access::action::Action;
@@ -44,7 +44,7 @@ pub(crate) struct RequestClass {
     /// `ByUser`, `ByNamespace`, or empty when all its requests are one flow.
     distinguisher: String,
     level: Arc<PriorityLevel>,
-    counters: Arc<FlowCounters>,
+    counters: FlowCounters,
     /// The uids of the schema and of the level, for the headers of the answer.
     pub(crate) uids: [HeaderValue; 2],
 }
@@ -76,11 +76,16 @@ pub(crate) struct Fairness {
     /// Of the whole server.
     seats: u64,
     table: ArcSwap<FlowTable>,
+    metrics: FlowMetrics,
 }
 
 impl Fairness {
     pub(crate) fn new(seats: usize) -> Self {
-        Self { seats: (seats as u64).min(u32::MAX.into()), table: ArcSwap::default() }
+        Self {
+            seats: (seats as u64).min(u32::MAX.into()),
+            table: ArcSwap::default(),
+            metrics: FlowMetrics::new(),
+        }
     }
 
     /// The class of a request; none until something is configured.
@@ -108,17 +113,17 @@ impl Fairness {
         for (name, schema) in schemas {
             let level = new.levels.get(text(schema, "spec.priorityLevelConfiguration.name"));
             let Some(level) = level else { continue };
-            let before =
-                old.classes.iter().find(|it| it.name == *name && it.level.name == level.name);
+
             new.classes.push(Arc::new(RequestClass {
                 name: name.clone(),
                 rules: Vec::deserialize(&schema["spec"]["rules"]).unwrap_or_default(),
                 distinguisher: text(schema, "spec.distinguisherMethod.type").to_owned(),
                 level: Arc::clone(level),
-                counters: before.map(|it| Arc::clone(&it.counters)).unwrap_or_default(),
+                counters: self.metrics.counters(name, &level.name),
                 uids: [uid(schema), uid(&levels[&level.name])],
             }));
         }
+        self.metrics.retain(&new);
         self.table.store(Arc::new(new));
     }
 

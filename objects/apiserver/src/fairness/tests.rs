@@ -65,7 +65,7 @@ async fn a_flood_fills_its_own_queues_and_hardly_delays_others() {
     );
     assert_eq!((same_level, other_level), (Some(3), Some(0)), "behind one of each queue");
     assert_eq!(flood.iter().flatten().count(), 15);
-    let page = fairness.metrics();
+    let page = crate::metrics::encode(&fairness.metrics());
     assert!(page.contains("\"queue-full\"} 4") && page.contains("\"time-out\"} 6"), "{page}");
 }
 
@@ -73,7 +73,7 @@ async fn a_flood_fills_its_own_queues_and_hardly_delays_others() {
 async fn requests_that_give_up_leave_nothing_behind() {
     let fairness = with_seats(2);
     assert!(timeout(Duration::from_millis(1500), flood(&fairness, "/a", 9, 1)).await.is_err());
-    assert!(fairness.metrics().contains("\"cancelled\"} 5"));
+    assert!(crate::metrics::encode(&fairness.metrics()).contains("\"cancelled\"} 5"));
     assert_eq!(flood(&fairness, "/a", 3, 1).await, [Some(0), Some(0), Some(1)]);
 }
 

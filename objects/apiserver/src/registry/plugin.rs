@@ -15,6 +15,7 @@ use schema::Value;
 use super::request::{RequestContext, Target};
 use super::served_resource::ServedResource;
 use super::serving::Registry;
+use crate::metrics::MetricFamily;
 use crate::status::Status;
 
 /// What a request is about to do with an object.
@@ -172,9 +173,9 @@ pub trait Plugin: Debug + Send + Sync {
         Ok(())
     }
 
-    /// Metrics of the plugin, in Prometheus' text format.
-    fn metrics(&self) -> String {
-        String::new()
+    /// Returns the metrics of the plugin.
+    fn metrics(&self) -> Vec<MetricFamily> {
+        Vec::new()
     }
 
     /// Takes for an object what objects share, as the last before it is stored. For a dry run it
@@ -247,8 +248,8 @@ impl Registry {
     }
 
     /// Metrics of the plugins.
-    pub(crate) fn plugin_metrics(&self) -> String {
-        self.plugins().iter().map(|plugin| plugin.metrics()).collect()
+    pub(crate) fn plugin_metrics(&self) -> Vec<MetricFamily> {
+        self.plugins().iter().flat_map(|plugin| plugin.metrics()).collect()
     }
 
     /// Asks the plugins that look at valid objects of the resource.

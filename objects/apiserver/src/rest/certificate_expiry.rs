@@ -1,11 +1,12 @@
 //! Reports when the certificates that the API server uses expire: as a metric, and in the log.
 
 use std::collections::BTreeMap;
-use std::fmt::Write as _;
 use std::sync::Arc;
 use std::time::Duration;
 
 use credentials::reload::{Expiry, Reloading};
+
+use crate::metrics::{Family, MetricFamily};
 
 /// The store has the same series, so one alert serves both.
 const METRIC: &str = "engram_certificate_expiration_timestamp_seconds";
@@ -30,7 +31,7 @@ impl CertificateExpiries {
     }
 
     /// Returns its part of `/metrics`.
-    pub(crate) fn metrics(&self) -> String {
+    pub(crate) fn metrics(&self) -> MetricFamily {
         let mut earliest = BTreeMap::new();
         for (listener, usage, source) in &self.0 {
             for Expiry { is_ca, not_after_s, .. } in source() {
@@ -40,12 +41,11 @@ impl CertificateExpiries {
             }
         }
         let help = "Unix time at which the first certificate of a file expires";
-        let mut page = format!("# HELP {METRIC} {help}\n# TYPE {METRIC} gauge\n");
+        let family = Family::gauge(METRIC, help, ["listener", "usage"]);
         for ((listener, usage), time) in earliest {
-            writeln!(page, "{METRIC}{{listener=\"{listener}\",usage=\"{usage}\"}} {time}")
-                .expect("writing to a string cannot fail");
+            family.series([listener, usage]).set(time);
         }
-        page
+        family.collect()
     }
 
     /// Logs the certificates that expire soon, until the future is dropped.

@@ -141,7 +141,7 @@ impl ApiState {
         if let Some(class) = class {
             inflight::name_class(&class, answer.headers_mut());
         }
-        self.metrics.answered(labels, answer.status().as_u16(), began.elapsed());
+        self.metrics.answered(labels, answer.status(), began.elapsed());
         answer::compressed(answer, &accept_encoding).await
     }
 

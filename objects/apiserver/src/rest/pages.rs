@@ -13,6 +13,7 @@ use super::door::ApiState;
 use super::negotiate::{Offer, ResponseShape};
 use super::request_info::RequestInfo;
 use crate::access::issuer::Issuer;
+use crate::metrics;
 use crate::status::Status;
 
 /// The release whose API is served.
@@ -41,13 +42,13 @@ pub(crate) async fn answer(
             of_issuer(ask, "application/jwk-set+json", keys.map(Issuer::key_set))
         }
         ["metrics"] => {
-            let mut page = door.metrics.page();
-            page += &door.health.metrics();
-            page += &door.aggregator.metrics();
-            page += &door.certificates.metrics();
-            page.extend(door.seats.fairness().map(|fairness| fairness.metrics()));
-            page.extend(door.audit.iter().map(|log| log.metrics()));
-            page += &door.registry.plugin_metrics();
+            let mut families = door.metrics.collect();
+            families.push(door.aggregator.metrics());
+            families.push(door.certificates.metrics());
+            families.extend(door.seats.fairness().iter().flat_map(|fairness| fairness.metrics()));
+            families.extend(door.audit.iter().flat_map(|log| log.metrics()));
+            families.extend(door.registry.plugin_metrics());
+            let page = metrics::encode(&families) + &door.health.metrics();
             Ok(answer::typed(StatusCode::OK, "text/plain; version=0.0.4", Bytes::from(page)))
         }
         [""] => paths(door, ask, documents.discovery()),

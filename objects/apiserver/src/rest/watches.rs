@@ -14,7 +14,7 @@ use serde_json::json;
 
 use super::answer::{self, Answer, Body};
 use super::door::ApiState;
-use super::metrics::LongRunningGuard;
+use super::metrics::GaugeGuard;
 use super::negotiate::{Encoding, ResponseForm, ResponseShape};
 use super::protobuf::{self, CachedEncoder};
 use super::request_info::RequestInfo;
@@ -71,7 +71,7 @@ struct WatchLines {
     watcher: Watcher,
     writer: EventWriter,
     over: bool,
-    _counted: LongRunningGuard,
+    _counted: GaugeGuard,
 }
 
 impl WatchLines {

@@ -3,52 +3,49 @@
 use std::time::Duration;
 
 use cel_rules::admission::BudgetExceeded;
-use parking_lot::Mutex;
 
 use super::selection::Invocation;
-use crate::resources::admission_request::series::AdmissionSeries;
+use crate::metrics::{Family, Histogram, IntCounter, MetricFamily};
+use crate::resources::admission_request::SERIES_MAX;
 
 const BUCKETS_SECONDS: [f64; 5] = [0.000_000_5, 0.001, 0.01, 0.1, 1.0];
 
 /// The counters of one plugin.
 #[derive(Debug)]
-pub(super) struct PolicyMetrics {
-    prefix: &'static str,
-    series: Mutex<AdmissionSeries>,
+pub(super) struct PolicyMetrics<const N: usize> {
+    checks: Family<IntCounter, N>,
+    durations: Family<Histogram, N>,
 }
 
-impl PolicyMetrics {
-    pub(super) fn new(prefix: &'static str) -> Self {
-        Self { prefix, series: Mutex::default() }
+impl<const N: usize> PolicyMetrics<N> {
+    pub(super) fn new(prefix: &str, labels: [&'static str; N]) -> Self {
+        let checks =
+            Family::counter(&format!("{prefix}_check_total"), "Checks of policies.", labels);
+        let name = format!("{prefix}_check_duration_seconds");
+        let durations =
+            Family::histogram(&name, "Duration of checks of policies.", labels, &BUCKETS_SECONDS);
+        Self { checks: checks.limit(SERIES_MAX), durations: durations.limit(SERIES_MAX) }
     }
 
-    /// Counts a check, with its message if it failed. Only validating policies have an action.
-    pub(super) fn count(
-        &self,
-        invocation: &Invocation,
-        action: Option<&str>,
-        failure: Option<&str>,
-        took: Duration,
-    ) {
-        let error = match failure {
-            None => "no_error",
-            Some(message) if message.starts_with("compilation") => "compile_error",
-            Some(message) if message == BudgetExceeded.to_string() => "out_of_budget",
-            Some(_) => "invalid_error",
-        };
-        let action = action.map(|it| format!("enforcement_action=\"{}\",", it.to_lowercase()));
-        let labels = format!(
-            "{}error_type=\"{error}\",policy=\"{}\",policy_binding=\"{}\"",
-            action.unwrap_or_default(),
-            invocation.policy.name,
-            invocation.binding.name,
-        );
-        let mut series = self.series.lock();
-        series.count(format!("{}_check_total{{{labels}}}", self.prefix));
-        series.observe(labels, &BUCKETS_SECONDS, took);
+    /// Counts a check under the values of the labels.
+    pub(super) fn count(&self, labels: [&str; N], took: Duration) {
+        self.checks.series(labels).inc();
+        self.durations.series(labels).observe(took.as_secs_f64());
     }
 
-    pub(super) fn page(&self) -> String {
-        self.series.lock().page(&format!("{}_check_duration_seconds", self.prefix))
+    pub(super) fn collect(&self) -> Vec<MetricFamily> {
+        self.checks.collect_if_used().into_iter().chain(self.durations.collect_if_used()).collect()
     }
+}
+
+/// Returns the labels `error_type`, `policy` and `policy_binding` of a check, from its message if
+/// it failed.
+pub(super) fn check_labels<'a>(invocation: &'a Invocation, failure: Option<&str>) -> [&'a str; 3] {
+    let error = match failure {
+        None => "no_error",
+        Some(message) if message.starts_with("compilation") => "compile_error",
+        Some(message) if message == BudgetExceeded.to_string() => "out_of_budget",
+        Some(_) => "invalid_error",
+    };
+    [error, &invocation.policy.name, &invocation.binding.name]
 }

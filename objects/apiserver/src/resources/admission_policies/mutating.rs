@@ -7,9 +7,10 @@ use cel_rules::admission::{Expression, Purpose, RequestValues, patch_json};
 use cel_rules::limits::OBJECT_COST_MAX;
 use schema::Value;
 
-use super::metrics::PolicyMetrics;
+use super::metrics::{PolicyMetrics, check_labels};
 use super::patch::{self, MutationError};
 use super::selection::{Invocation, PolicyDenial, PolicySelection, PolicySource};
+use crate::metrics::MetricFamily;
 use crate::registry::{Mutation, Plugin, Registry, object};
 use crate::resources::admission_request::AdmissionRequest;
 use crate::resources::admission_request::view::RequestView;
@@ -19,7 +20,7 @@ use crate::status::{Reason, Status, quoted};
 #[derive(Debug)]
 pub(crate) struct MutatingPolicies {
     source: PolicySource,
-    metrics: PolicyMetrics,
+    metrics: PolicyMetrics<3>,
 }
 
 impl MutatingPolicies {
@@ -29,7 +30,10 @@ impl MutatingPolicies {
                 "mutatingadmissionpolicies",
                 "mutatingadmissionpolicybindings",
             ),
-            metrics: PolicyMetrics::new("apiserver_mutating_admission_policy"),
+            metrics: PolicyMetrics::new(
+                "apiserver_mutating_admission_policy",
+                ["error_type", "policy", "policy_binding"],
+            ),
         }
     }
 }
@@ -58,8 +62,8 @@ impl Plugin for MutatingPolicies {
         refuse(&AdmissionRequest::of_mutation(registry, mutation), &round.denials)
     }
 
-    fn metrics(&self) -> String {
-        self.metrics.page()
+    fn metrics(&self) -> Vec<MetricFamily> {
+        self.metrics.collect()
     }
 }
 
@@ -98,7 +102,7 @@ impl PolicyRound<'_> {
                 MutationError::Policy(why) => why.as_str(),
                 MutationError::Request(status) => status.message.as_str(),
             });
-            self.metrics.count(invocation, None, failure, began.elapsed());
+            self.metrics.count(check_labels(invocation, failure), began.elapsed());
             self.has_patched |= patched.is_ok();
             match patched {
                 Ok(patched) if patched == objects[0] => {}

@@ -8,9 +8,10 @@ use async_trait::async_trait;
 use cel_rules::admission::RequestValues;
 use serde_json::json;
 
-use super::metrics::PolicyMetrics;
+use super::metrics::{PolicyMetrics, check_labels};
 use super::selection::{Invocation, PolicyDenial, PolicySelection, PolicySource};
 use super::validation::{PolicyFindings, PolicyViolation, validate};
+use crate::metrics::MetricFamily;
 use crate::registry::{Admission, Plugin, Registry};
 use crate::resources::admission_request::view::RequestView;
 use crate::resources::admission_request::{AdmissionRequest, bounded_warnings};
@@ -24,7 +25,7 @@ const VIOLATIONS_MAX: usize = 50;
 #[derive(Debug)]
 pub(crate) struct ValidatingPolicies {
     source: PolicySource,
-    metrics: PolicyMetrics,
+    metrics: PolicyMetrics<4>,
 }
 
 /// What all policies together do with a request.
@@ -75,8 +76,8 @@ impl Plugin for ValidatingPolicies {
         enforcement.finish(&request)
     }
 
-    fn metrics(&self) -> String {
-        self.metrics.page()
+    fn metrics(&self) -> Vec<MetricFamily> {
+        self.metrics.collect()
     }
 }
 
@@ -87,7 +88,10 @@ impl ValidatingPolicies {
                 "validatingadmissionpolicies",
                 "validatingadmissionpolicybindings",
             ),
-            metrics: PolicyMetrics::new("apiserver_validating_admission_policy"),
+            metrics: PolicyMetrics::new(
+                "apiserver_validating_admission_policy",
+                ["enforcement_action", "error_type", "policy", "policy_binding"],
+            ),
         }
     }
 
@@ -100,7 +104,8 @@ impl ValidatingPolicies {
     ) {
         let Invocation { policy, binding, .. } = invocation;
         let count = |action: &str, message: &str| {
-            self.metrics.count(invocation, Some(action), Some(message), took);
+            let [error, policy, binding] = check_labels(invocation, Some(message));
+            self.metrics.count([&action.to_lowercase(), error, policy, binding], took);
         };
         for violation in &findings.violations {
             if violation.is_error && policy.ignores_errors {

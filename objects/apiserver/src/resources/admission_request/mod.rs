@@ -5,7 +5,6 @@
 
 pub(super) mod configured;
 pub(super) mod filter;
-pub(super) mod series;
 pub(super) mod view;
 
 use schema::Value;
@@ -15,6 +14,9 @@ use crate::registry::plugin::{Admission, Mutation};
 use crate::registry::{Registry, RequestContext, ServedResource, Target, object, refusals};
 use crate::status::Status;
 use crate::storage::Revision;
+
+/// The limit on the series of one metric, whose labels are the names of webhooks or policies.
+pub(crate) const SERIES_MAX: usize = 5_000;
 
 /// The group of the configurations of webhooks and policies.
 pub(super) const GROUP: &str = "admissionregistration.k8s.io";

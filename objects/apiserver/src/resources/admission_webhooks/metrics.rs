@@ -4,21 +4,24 @@
 
 use std::time::Duration;
 
-use parking_lot::Mutex;
-
 use super::call::CallOutcome;
-use crate::resources::admission_request::series::AdmissionSeries;
+use crate::metrics::{Family, Histogram, IntCounter, MetricFamily};
+use crate::resources::admission_request::SERIES_MAX;
 
-const PREFIX: &str = "apiserver_admission_webhook";
 /// Upper bounds of the duration buckets, in seconds.
 const BUCKETS_SECONDS: [f64; 8] = [0.005, 0.025, 0.1, 0.5, 1.0, 2.5, 10.0, 25.0];
 /// Compat: larger codes are counted as this one.
 const CODE_MAX: u16 = 600;
 
 /// The counters of both plugins.
-#[derive(Debug, Default)]
+#[derive(Debug)]
 pub(super) struct WebhookMetrics {
-    series: Mutex<AdmissionSeries>,
+    requests: Family<IntCounter, 5>,
+    rejections: Family<IntCounter, 5>,
+    failed_open: Family<IntCounter, 2>,
+    durations: Family<Histogram, 4>,
+    condition_errors: Family<IntCounter, 4>,
+    condition_exclusions: Family<IntCounter, 4>,
 }
 
 /// Which call is counted.
@@ -30,43 +33,83 @@ pub(super) struct CallLabels<'a> {
     pub(super) operation: &'a str,
 }
 
+impl Default for WebhookMetrics {
+    fn default() -> Self {
+        let conditions = |name, help| {
+            Family::counter(name, help, ["kind", "name", "operation", "type"]).limit(SERIES_MAX)
+        };
+        Self {
+            requests: Family::counter(
+                "apiserver_admission_webhook_request_total",
+                "Calls to admission webhooks.",
+                ["code", "name", "operation", "rejected", "type"],
+            )
+            .limit(SERIES_MAX),
+            rejections: Family::counter(
+                "apiserver_admission_webhook_rejection_count",
+                "Requests that an admission webhook rejected.",
+                ["error_type", "name", "operation", "rejection_code", "type"],
+            )
+            .limit(SERIES_MAX),
+            failed_open: Family::counter(
+                "apiserver_admission_webhook_fail_open_count",
+                "Failed calls that the failure policy ignored.",
+                ["name", "type"],
+            )
+            .limit(SERIES_MAX),
+            durations: Family::histogram(
+                "apiserver_admission_webhook_admission_duration_seconds",
+                "Duration of calls to admission webhooks.",
+                ["name", "operation", "rejected", "type"],
+                &BUCKETS_SECONDS,
+            )
+            .limit(SERIES_MAX),
+            condition_errors: conditions(
+                "apiserver_admission_match_condition_evaluation_errors_total",
+                "Requests for which match conditions could not be evaluated.",
+            ),
+            condition_exclusions: conditions(
+                "apiserver_admission_match_condition_exclusions_total",
+                "Requests that match conditions excluded from a webhook.",
+            ),
+        }
+    }
+}
+
 impl WebhookMetrics {
     /// Counts a call by its result.
     pub(super) fn called(&self, labels: CallLabels<'_>, took: Duration, outcome: CallOutcome) {
         let CallLabels { name, phase, operation } = labels;
         let CallOutcome { code, rejected, error, failed_open } = outcome;
-        let code = code.min(CODE_MAX);
-        let labels = format!("name=\"{name}\",operation=\"{operation}\"");
-        let mut series = self.series.lock();
-        series.count(format!(
-            "{PREFIX}_request_total{{code=\"{code}\",{labels},rejected=\"{rejected}\",\
-             type=\"{phase}\"}}"
-        ));
+        let code = code.min(CODE_MAX).to_string();
         if rejected {
-            series.count(format!(
-                "{PREFIX}_rejection_count{{error_type=\"{error}\",{labels},\
-                 rejection_code=\"{code}\",type=\"{phase}\"}}"
-            ));
+            self.rejections.series([error, name, operation, &code, phase]).inc();
         }
         if failed_open {
-            series.count(format!("{PREFIX}_fail_open_count{{name=\"{name}\",type=\"{phase}\"}}"));
+            self.failed_open.series([name, phase]).inc();
         }
-        let labels = format!("{labels},rejected=\"{rejected}\",type=\"{phase}\"");
-        series.observe(labels, &BUCKETS_SECONDS, took);
+        let rejected = if rejected { "true" } else { "false" };
+        self.requests.series([&code, name, operation, rejected, phase]).inc();
+        self.durations.series([name, operation, rejected, phase]).observe(took.as_secs_f64());
     }
 
     /// Counts a request that match conditions kept from a webhook, or for which they failed.
     pub(super) fn not_matched(&self, labels: CallLabels<'_>, has_failed: bool) {
         let CallLabels { name, phase, operation } = labels;
-        let what = if has_failed { "evaluation_errors" } else { "exclusions" };
-        self.series.lock().count(format!(
-            "apiserver_admission_match_condition_{what}_total{{kind=\"webhook\",name=\"{name}\",\
-             operation=\"{operation}\",type=\"{phase}\"}}"
-        ));
+        let family = if has_failed { &self.condition_errors } else { &self.condition_exclusions };
+        family.series(["webhook", name, operation, phase]).inc();
     }
 
-    /// The part of the page; empty until a webhook is called.
-    pub(super) fn page(&self) -> String {
-        self.series.lock().page(&format!("{PREFIX}_admission_duration_seconds"))
+    /// Returns the metrics that have counted something.
+    pub(super) fn collect(&self) -> Vec<MetricFamily> {
+        let families = [
+            self.condition_errors.collect_if_used(),
+            self.condition_exclusions.collect_if_used(),
+            self.failed_open.collect_if_used(),
+            self.rejections.collect_if_used(),
+            self.requests.collect_if_used(),
+            self.durations.collect_if_used(),
+        ];
+        families.into_iter().flatten().collect()
     }
 }

@@ -27,6 +27,7 @@ use self::webhook::Webhook;
 pub(super) use self::webhook::destination;
 use super::admission_request::configured::Configurations;
 use super::admission_request::{AdmissionRequest, GROUP};
+use crate::metrics::MetricFamily;
 use crate::registry::Registry;
 use crate::registry::plugin::{Admission, Mutation, Plugin};
 use crate::status::Status;
@@ -94,9 +95,9 @@ impl Plugin for MutatingWebhooks {
     }
 
     /// The validating plugin shows the shared counters, unless it is switched off.
-    fn metrics(&self) -> String {
+    fn metrics(&self) -> Vec<MetricFamily> {
         let is_alone = Arc::strong_count(&self.calls) == 1;
-        if is_alone { self.calls.metrics.page() } else { String::new() }
+        if is_alone { self.calls.metrics.collect() } else { Vec::new() }
     }
 }
 
@@ -119,7 +120,7 @@ impl Plugin for ValidatingWebhooks {
         self.calls.validate(&self.known, &request).await
     }
 
-    fn metrics(&self) -> String {
-        self.calls.metrics.page()
+    fn metrics(&self) -> Vec<MetricFamily> {
+        self.calls.metrics.collect()
     }
 }

@@ -463,7 +463,7 @@ async fn a_webhook_is_asked_only_where_its_match_conditions_hold() {
     assert!(api.asked().is_empty());
     api.create("configmaps", map("a")).await.expect("created");
     assert_eq!(api.asked(), ["/v"]);
-    let page = api.registry.plugin_metrics();
+    let page = crate::metrics::encode(&api.registry.plugin_metrics());
     assert_eq!(page.matches("match_condition_exclusions_total{").count(), 1, "{page}");
 }
 
@@ -515,7 +515,7 @@ async fn the_audit_log_and_the_metrics_tell_what_webhooks_did() {
         format!("{{{did},\"patch\":{operations},\"patchType\":\"JSONPatch\"}}")
     );
     assert_eq!(note("a.example.com/why"), "so");
-    let page = api.registry.plugin_metrics();
+    let page = crate::metrics::encode(&api.registry.plugin_metrics());
     let prefix = "apiserver_admission_webhook";
     for line in [
         format!("{prefix}_fail_open_count{{name=\"b.example.com\",type=\"admit\"}} 1"),
