@@ -64,7 +64,8 @@ impl Encryption {
                 false => Ok(None),
             };
         };
-        let configuration = EncryptionConfiguration::read(&path)?;
+        let configuration =
+            EncryptionConfiguration::read(&path).map_err(|error| error.to_string())?;
         let follows = given.is_on(reload, false).then_some(path);
         Ok(Some(Encryption { configuration, follows }))
     }
@@ -121,7 +122,8 @@ impl ApiServerSetup {
             }
         };
         let version_min = given.last("tls-min-version").unwrap_or_default();
-        options.tls = TlsLimits::read(version_min, &given.list("tls-cipher-suites"))?;
+        options.tls = TlsLimits::read(version_min, &given.list("tls-cipher-suites"))
+            .map_err(|error| error.to_string())?;
         read_connections_and_apis(&mut given, &mut options)?;
         options.simulated_metrics = given.is_on("simulated-metrics", false);
         options.anonymous = given.is_on("anonymous-auth", true);
@@ -129,7 +131,8 @@ impl ApiServerSetup {
         options.authorization =
             authorization_modes::read(given.all("authorization-mode"), policies)?;
         if let Some(path) = policies {
-            options.policies = Arc::new(AbacPolicies::read(Path::new(path))?);
+            options.policies =
+                Arc::new(AbacPolicies::read(Path::new(path)).map_err(|error| error.to_string())?);
         }
         admission_flags::read(&mut given, &mut options)?;
         options.client_ca = given.last("client-ca-file").map(PathBuf::from);

@@ -525,7 +525,8 @@ pub(crate) const THIRD_PARTY: &[(&str, CrateOwner)] = &[
     ),
     ("socket2", Only(&["server", "raft_transport", "apiserver", "programs", "engram"])),
     ("ipnet", Only(&["cel_rules", "apiserver", "controllers"])),
-    ("uuid", Only(&["apiserver", "controllers"])),
+    ("prometheus", Only(&["apiserver"])),
+    ("uuid", Only(&["apiserver", "scheduler"])),
     ("url", Only(&["server", "apiserver"])),
     (
         "tokio-stream",
