@@ -166,7 +166,7 @@ pub(crate) const CRATES: &[Crate] = &[
         package: "engram-apiserver",
         folder: "objects/apiserver",
         is: "the Kubernetes REST API over the etcd service: storage, watch cache, registry, HTTP",
-        uses: &["values", "cel_rules", "schema", "credentials", "proto", "services"],
+        uses: &["values", "cel_rules", "schema", "credentials", "proto", "services", "accept"],
         tests_use: &["programs"],
     },
     Crate {

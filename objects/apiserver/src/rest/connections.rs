@@ -6,14 +6,14 @@
 use std::convert::Infallible;
 use std::io;
 use std::sync::Arc;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
+use accept::AcceptLoop;
 use hyper::body::Incoming;
 use hyper::server::conn::{http1, http2};
 use hyper::service::service_fn;
 use hyper_util::rt::{TokioExecutor, TokioIo, TokioTimer};
 use tokio::net::TcpListener;
-use tokio::sync::Semaphore;
 use tokio::task::JoinSet;
 use tokio_rustls::TlsAcceptor;
 use tokio_rustls::server::TlsStream;
@@ -28,8 +28,6 @@ use super::request_info::Peer;
 use crate::access::client_certificate::ClientCertificates;
 use crate::calls::{CallBody, TCP_KEEPALIVE};
 
-/// After a failed accept (often: no file descriptors left) others get time to close some.
-const ACCEPT_PAUSE: Duration = Duration::from_millis(50);
 /// How often an idle HTTP/2 peer is asked whether it is still there, and how long it may think.
 const KEEP_ALIVE: Duration = Duration::from_secs(30);
 /// Cancelled requests that may wait to be accepted; more end the connection. tokio lets a task read
@@ -40,9 +38,6 @@ const RESETS_MAX: usize = 32_768;
 const STREAM_ERRORS_MAX: usize = 100_000;
 /// Lines in the header of an HTTP/1 request. A proxy sends one for each group of a user.
 const HEADER_LINES_MAX: usize = 4096;
-
-/// How often the log reports that the limit on connections is reached.
-const LIMIT_WARNING_INTERVAL: Duration = Duration::from_secs(60);
 
 /// Returns the TLS configuration for a new connection.
 type CurrentTls = Arc<dyn Fn() -> Arc<rustls::ServerConfig> + Send + Sync>;
@@ -55,35 +50,15 @@ pub(crate) async fn serve(
     connections_max: usize,
 ) {
     let (shutdown, mut connections) = (door.shutdown.clone(), JoinSet::new());
-    let permits = Arc::new(Semaphore::new(connections_max.min(Semaphore::MAX_PERMITS)));
-    let mut warned: Option<Instant> = None;
+    let mut incoming = AcceptLoop::new(connections_max);
     loop {
-        if permits.available_permits() == 0
-            && warned.is_none_or(|at| at.elapsed() > LIMIT_WARNING_INTERVAL)
-        {
-            warned = Some(Instant::now());
-            tracing::warn!(
-                limit = connections_max,
-                "the limit on connections is reached; new clients wait"
-            );
-        }
-        let accept = async {
-            let permit = Arc::clone(&permits).acquire_owned().await.expect("it is never closed");
-            listener.accept().await.map(|(socket, _)| CountedSocket { socket, _permit: permit })
-        };
         tokio::select! {
             () = shutdown.cancelled() => break,
             Some(_) = connections.join_next(), if !connections.is_empty() => {}
-            accepted = accept => match accepted {
-                Ok(stream) => {
-                    let (tls, door) = (Arc::clone(&tls), Arc::clone(&door));
-                    connections.spawn(connection(stream, tls, door));
-                }
-                Err(error) => {
-                    tracing::warn!(%error, "a connection could not be accepted");
-                    tokio::time::sleep(ACCEPT_PAUSE).await;
-                }
-            },
+            ((socket, _), permit) = incoming.next(|| listener.accept()) => {
+                let stream = CountedSocket { socket, _permit: permit };
+                connections.spawn(connection(stream, Arc::clone(&tls), Arc::clone(&door)));
+            }
         }
     }
     drop(listener);
