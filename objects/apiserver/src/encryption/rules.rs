@@ -201,9 +201,9 @@ mod tests {
         let stored = old.seal(&secrets, b"{}", place).expect("a key").expect("sealed");
         assert!(stored.starts_with(b"k8s:enc:aesgcm:v1:old:"));
         let opened = |rules: &Rules, stored: &[u8]| {
-            rules.open(&secrets, stored, place).now_or_never().expect("no call")
+            rules.open(&secrets, stored, place).now_or_never().expect("no call").ok()
         };
-        let current = |is_stale| Ok(DecryptedValue { value: b"{}".to_vec(), is_stale });
+        let current = |is_stale| Some(DecryptedValue { value: b"{}".to_vec(), is_stale });
         assert_eq!(opened(&old, &stored), current(false));
         assert_eq!(opened(&old, b"{}"), current(true), "written before it was encrypted");
         let rotated = rules("secrets", vec![key("new", 2), key("old", 1)]);
@@ -229,7 +229,7 @@ mod tests {
                 .open(&secrets, &stored, place)
                 .now_or_never()
                 .expect("no call");
-            assert_eq!(found, Err(fault.to_owned()));
+            assert_eq!(found.expect_err("no key fits").to_string(), fault);
         }
         let nothing =
             Rules::default().open(&secrets, &stored, place).now_or_never().expect("no call");

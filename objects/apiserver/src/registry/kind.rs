@@ -228,7 +228,7 @@ pub(crate) const NAMED: Hooks = Hooks { name: NameRule::Subdomain, ..GENERIC };
 
 impl Hooks {
     /// Whether the object, defaulted and prepared, may be created.
-    pub fn validate_create(&self, object: &At, namespaced: bool, errors: &mut FieldErrors) {
+    pub(crate) fn validate_create(&self, object: &At, namespaced: bool, errors: &mut FieldErrors) {
         metadata::validate(&object.at("metadata"), self.name, namespaced, errors);
         self.finalizers(object, errors);
         (self.create)(object, errors);
@@ -236,12 +236,18 @@ impl Hooks {
     }
 
     /// Whether the object may replace the old one.
-    pub fn validate_update(&self, new: &At, old: &At, namespaced: bool, errors: &mut FieldErrors) {
+    pub(crate) fn validate_update(
+        &self,
+        new: &At,
+        old: &At,
+        namespaced: bool,
+        errors: &mut FieldErrors,
+    ) {
         self.validate_change(self.update, new, old, namespaced, errors);
     }
 
     /// Whether the object may replace the old one through its status subresource.
-    pub fn validate_status_update(
+    pub(crate) fn validate_status_update(
         &self,
         new: &At,
         old: &At,
@@ -252,7 +258,7 @@ impl Hooks {
     }
 
     /// Whether the object may replace the old one through a subresource for a part of it.
-    pub fn validate_part(
+    pub(crate) fn validate_part(
         &self,
         part: &ObjectPart,
         new: &At,

@@ -26,7 +26,7 @@ use crate::access::issuer::{Issuer, KeyFileError, TokenOptions};
 use crate::access::tokens::TokensError;
 use crate::audit::AuditLog;
 use crate::encryption::EncryptedStorage;
-use crate::registry::{Cidr, Registry, RegistryOptions};
+use crate::registry::{Cidr, InvalidCidr, Registry, RegistryOptions};
 use crate::resources::admission_configuration::AdmissionConfiguration;
 use crate::resources::{
     AccountTokenCheck, BootstrapTokenCheck, KINDS, LegacyTokenCheck, admission, apiextensions,
@@ -187,6 +187,9 @@ pub enum ServeError {
         /// Why not.
         source: std::io::Error,
     },
+    /// The range of Service addresses is invalid.
+    #[error(transparent)]
+    ServiceCidr(#[from] InvalidCidr),
     /// An option that cannot be.
     #[error("{0}")]
     Option(String),
@@ -251,7 +254,7 @@ impl Steps {
 ///
 /// *Errors*: certificates, files, the port. If the store is unreachable, the server waits for it.
 pub async fn serve(options: Options, storage: Arc<dyn Storage>) -> Result<Server, ServeError> {
-    let cidr = Cidr::parse(&options.service_cidr).map_err(ServeError::Option)?;
+    let cidr = Cidr::parse(&options.service_cidr)?;
     let seats = seats(&options)?;
     // Order: the port first, so that a second server changes nothing.
     let listener = rest::listen(options.address)

@@ -10,7 +10,6 @@ use std::collections::{HashMap, HashSet};
 use std::fmt::Write;
 
 use schema::Value;
-use schema::types::TypeId;
 
 use super::field_check::FieldCheck;
 use crate::status::{BadValue, FieldError, FieldErrorKind, FieldErrors};
@@ -42,7 +41,8 @@ impl<'p, 'v> At<'p, 'v> {
     }
 
     /// Returns the root of an object of a built-in type, whose paths must exist in that type.
-    pub(crate) fn of_type(value: &'v Value, type_id: TypeId) -> Self {
+    #[cfg(test)]
+    pub(crate) fn of_type(value: &'v Value, type_id: schema::types::TypeId) -> Self {
         At { check: FieldCheck::of_type(type_id), ..Self::root(value) }
     }
 

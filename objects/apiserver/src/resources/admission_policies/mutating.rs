@@ -70,7 +70,7 @@ impl Plugin for MutatingPolicies {
 /// One pass of all policies over an object.
 struct PolicyRound<'a> {
     registry: &'a Registry,
-    metrics: &'a PolicyMetrics,
+    metrics: &'a PolicyMetrics<3>,
     namespace: Value,
     denials: Vec<PolicyDenial>,
     has_patched: bool,

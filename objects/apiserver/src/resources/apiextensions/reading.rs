@@ -30,8 +30,8 @@ const VERBS: [&str; 8] =
 pub(super) enum UnservableDefinition {
     #[error("it has no stored version")]
     NoStorageVersion,
-    #[error("{0}")]
-    Schema(String),
+    #[error(transparent)]
+    Schema(schema::structural::UnsupportedSchema),
 }
 
 /// Reads a definition whose names are accepted.

@@ -49,7 +49,7 @@ fn template(template: &At, selector: &LabelSelector, errors: &mut FieldErrors) {
 
 /// Compat: a strategy that is not known is shown by the names in Go. `fields`: those of its
 /// `rollingUpdate`, and what Go has for each that is absent.
-pub(super) fn strategy_shown(strategy: &At, fields: [(&str, &str); 2]) -> BadValue {
+pub(super) fn strategy_shown(strategy: &At, fields: [(&'static str, &str); 2]) -> BadValue {
     let kind = Value::from(strategy.text_of("type"));
     let rolling = strategy.at("rollingUpdate");
     let field = |(name, absent): (&'static str, &str)| {

@@ -154,7 +154,7 @@ const COLUMNS: Printer = Printer::of(&[
     AGE,
 ]);
 
-fn limited_shown(level: &Value, path: &str) -> Value {
+fn limited_shown(level: &Value, path: &'static str) -> Value {
     match at(at(level, "spec.limited"), path) {
         Value::Null => json!("<none>"),
         number => number.clone(),

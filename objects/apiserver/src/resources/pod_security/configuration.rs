@@ -156,7 +156,10 @@ mod tests {
             ),
         ];
         for (value, wanted) in table {
-            assert_eq!(PodSecurityConfiguration::read(&value).expect_err("invalid"), wanted);
+            assert_eq!(
+                PodSecurityConfiguration::read(&value).expect_err("invalid").to_string(),
+                wanted
+            );
         }
     }
 }

@@ -69,7 +69,7 @@ impl StatusChange<'_, '_> {
         })
     }
 
-    fn end_or(&self, field: &str) -> bool {
+    fn end_or(&self, field: &'static str) -> bool {
         has_ended(&self.was) != has_ended(&self.status) || self.of(&[field])
     }
 

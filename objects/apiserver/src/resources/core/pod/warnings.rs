@@ -23,7 +23,7 @@ pub(super) fn pod(new: &Value, old: Option<&Value>) -> Vec<String> {
 }
 
 /// Warnings of a kind that names its pods after itself.
-pub(crate) fn named_template(new: &Value, old: Option<&Value>, path: &str) -> Vec<String> {
+pub(crate) fn named_template(new: &Value, old: Option<&Value>, path: &'static str) -> Vec<String> {
     let mut warnings = if old.is_none() { pod_name(new) } else { Vec::new() };
     warnings.extend(template(new, old, path));
     warnings

@@ -13,7 +13,7 @@ pub(super) use self::exec::exec;
 pub(super) use self::log::log;
 use crate::resources::simulated::is_stopped;
 use crate::status::{Reason, Status, quoted};
-use crate::tables::read::{at, items, text, text_or};
+use crate::tables::read::{items, text, text_or};
 
 /// What stands where the output of an unknown command would.
 const NOT_RUN: &str = "engram: this node is simulated: it runs no programs, and follows only \
