@@ -1,8 +1,9 @@
 //! Families of metrics with labels, and Prometheus' text format.
 //!
-//! The `prometheus` crate supplies the counters, gauges, histograms and the encoder. Its own vectors
-//! are not used: they have no limit, and they identify a series by its concatenated label values,
-//! so the policy `ab` with the binding `c` would be counted as the policy `a` with the binding `bc`.
+//! The `prometheus` crate supplies the counters, gauges, histograms and the encoder. Its own
+//! vectors are not used: they have no limit, and they identify a series by its concatenated label
+//! values, so the policy `ab` with the binding `c` would be counted as the policy `a` with the
+//! binding `bc`.
 //!
 //! Must not know: any single metric.
 

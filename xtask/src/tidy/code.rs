@@ -357,8 +357,8 @@ impl<'ast> Visit<'ast> for FileVisitor<'_> {
     }
 
     fn visit_attribute(&mut self, attribute: &'ast syn::Attribute) {
-        if attribute.path().is_ident("should_panic") {
-            let message = "`#[should_panic]`: a test passes by its assertions";
+        if matches!(&attribute.meta, syn::Meta::Path(path) if path.is_ident("should_panic")) {
+            let message = "`#[should_panic]` accepts any panic: give it the `expected` message";
             self.add(Rule::WeakTest, attribute.span().start().line, message);
         }
         visit::visit_attribute(self, attribute);

@@ -183,7 +183,8 @@ impl EncryptedStorage {
                     tracing::info!(%path, "the encryption configuration changed");
                 }
                 Err(error) => {
-                    tracing::error!(%path, error = error.to_string(), "the new encryption configuration is not valid");
+                    let error = error.to_string();
+                    tracing::error!(%path, error, "the new encryption configuration is not valid");
                 }
             }
             known = text;

@@ -104,8 +104,8 @@ fn generate(shape: &Shape, depth: usize, density: u64, random: &mut impl FnMut()
             let depth = if owner.short_name() == "JSONSchemaProps" { 1 } else { depth };
             for field in &owner.fields {
                 if random() % 100 < density {
-                    let choice =
-                        usize::try_from(random()).unwrap() % field.enumeration.len().max(1);
+                    let choice = usize::try_from(random()).expect("64 bits")
+                        % field.enumeration.len().max(1);
                     object[field.json.as_str()] = match field.enumeration.get(choice) {
                         Some(value) => json!(value.as_str()),
                         None => generate(&field.shape, depth - 1, density, random),
@@ -115,7 +115,7 @@ fn generate(shape: &Shape, depth: usize, density: u64, random: &mut impl FnMut()
             object
         }
         Shape::Object(_) | Shape::SchemaOr(..) | Shape::Raw(_) => json!({}),
-        _ => json!(["", "1", "a"][usize::try_from(random() % 3).unwrap()]),
+        _ => json!(["", "1", "a"][usize::try_from(random() % 3).expect("a small number")]),
     }
 }
 

@@ -85,6 +85,11 @@ impl<'p, 'v> At<'p, 'v> {
         At { value, above: self.above, step: self.step, check: FieldCheck::BUILT_IN }
     }
 
+    /// Returns this place for a rule that several types share, although only some have its fields.
+    pub(crate) fn of_any_type(&self) -> Self {
+        self.with(self.value)
+    }
+
     /// The elements of the list here; none when it is absent.
     pub(crate) fn items<'b>(&'b self) -> impl Iterator<Item = At<'b, 'v>> {
         (0..self.len()).map(|index| self.index(index))

@@ -12,7 +12,8 @@ use std::sync::LazyLock;
 
 use schema::types::{Schema, Shape, TypeId};
 
-/// The information that the schema has about a place in an object. It has no size in release builds.
+/// The information that the schema has about a place in an object. It has no size in release
+/// builds.
 #[derive(Clone, Copy)]
 pub(super) struct FieldCheck([Expected; cfg!(debug_assertions) as usize]);
 
@@ -86,6 +87,8 @@ impl Expected {
                 };
                 Self::of(&field.shape)
             }
+            // A path may end in a key of a map, as `resources.requests.storage` does.
+            Self::Other(Shape::Map(element)) => Self::of(element),
             Self::Other(shape) => panic!("{shape:?} has no field {name:?}"),
         }
     }

@@ -56,7 +56,7 @@ pub(super) fn webhooks(object: &At, old: Option<&At>, errors: &mut FieldErrors) 
         }
         checks::label_selector(&webhook.at("namespaceSelector"), errors);
         checks::label_selector(&webhook.at("objectSelector"), errors);
-        if webhook.has("reinvocationPolicy") {
+        if webhook.of_any_type().has("reinvocationPolicy") {
             checks::one_of(&webhook.at("reinvocationPolicy"), errors, &["IfNeeded", "Never"]);
         }
         client(&webhook.at("clientConfig"), errors);

@@ -50,7 +50,7 @@ pub(super) fn check(spec: &At, old: Option<&At>, errors: &mut FieldErrors) {
     let first = versions.index(0);
     let faults = formats::dns_1035_label(first.text_of("name"));
     if first.is_set() && !faults.is_empty() {
-        spec.at("version").invalid_as(errors, first.text_of("name"), faults.join(","));
+        spec.reported_as("version").invalid_as(errors, first.text_of("name"), faults.join(","));
     }
 }
 

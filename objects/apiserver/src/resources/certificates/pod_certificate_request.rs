@@ -98,7 +98,7 @@ fn request(spec: &At, errors: &mut FieldErrors) {
     if !(LIFE_SECONDS_MIN..=longest).contains(&seconds.int()) {
         seconds.invalid(errors, format!("must be in the range [{LIFE_SECONDS_MIN}, {longest}]"));
     }
-    let has = |field: &'static str| !spec.at(field).is_empty();
+    let has = |field: &'static str| !spec.of_any_type().at(field).is_empty();
     let given = ["stubPKCS10Request", "pkixPublicKey", "proofOfPossession"].map(has);
     match given {
         [true, false, false] => signed_request(&spec.at("stubPKCS10Request"), errors),

@@ -86,7 +86,7 @@ fn limit_names(limit: &At, kind: &str, errors: &mut FieldErrors) {
     }
     let storage = |field: &'static str| limit.at(field).value.get("storage").is_some();
     if kind == "PersistentVolumeClaim" && !storage("min") && !storage("max") {
-        limit.at("limits").required(
+        limit.reported_as("limits").required(
             errors,
             "either minimum or maximum storage value is required, but neither was provided",
         );

@@ -144,7 +144,7 @@ fn copied_from(spec: &At, errors: &mut FieldErrors) {
             at.invalid_as(errors, kind, words);
         }
         checks::optional_format(&group, errors, formats::dns_subdomain);
-        checks::optional_format(&at.at("namespace"), errors, formats::dns_label);
+        checks::optional_format(&at.of_any_type().at("namespace"), errors, formats::dns_label);
     }
     // Compat: what is shown of the spec is empty.
     let empty = || json!({});

@@ -102,11 +102,11 @@ fn scope_selector(selector: &At, errors: &mut FieldErrors) {
     for expression in list.items() {
         let (scope, operator) = (expression.at("scopeName"), expression.at("operator"));
         if !SCOPES.contains(&scope.text()) {
-            list.at("scopeName").invalid_as(errors, scope.text(), "unsupported scope");
+            list.reported_as("scopeName").invalid_as(errors, scope.text(), "unsupported scope");
         }
         let values = expression.at("values");
         match operator.text() {
-            "In" | "NotIn" if values.is_empty() => list.at("values").required(
+            "In" | "NotIn" if values.is_empty() => list.reported_as("values").required(
                 errors,
                 "must be at least one value when `operator` is 'In' or 'NotIn' for scope selector",
             ),

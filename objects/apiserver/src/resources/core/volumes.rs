@@ -215,7 +215,8 @@ fn shown_file(file: &At, list: &At, errors: &mut FieldErrors) {
         file_path(&path, errors);
     }
     let (field, resource) = (file.at("fieldRef").value, file.at("resourceFieldRef").value);
-    let (field_at, resource_at) = (list.at("fieldRef"), list.at("resourceFieldRef"));
+    let (field_at, resource_at) =
+        (list.reported_as("fieldRef"), list.reported_as("resourceFieldRef"));
     match (field.is_null(), resource.is_null()) {
         (false, both) => {
             environment::field_reference(&field_at.with(field), true, errors);

@@ -43,7 +43,7 @@ pub(crate) const KIND: Kind = Kind {
 
 fn runtime(class: &At, errors: &mut FieldErrors) {
     // Compat: the path says limits.
-    let overhead = class.at("overhead.limits");
+    let overhead = class.reported_as("overhead.limits");
     let overhead = overhead.with(class.at("overhead.podFixed").value);
     for (name, amount) in overhead.entries() {
         amounts::container_resource_name(name, &amount, errors);

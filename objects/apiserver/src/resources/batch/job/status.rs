@@ -64,8 +64,12 @@ impl StatusChange<'_, '_> {
     /// Whether one of the conditions or fields has changed.
     fn of(&self, names: &[&'static str]) -> bool {
         names.iter().any(|name| {
-            holds(&self.was, name) != self.is(name)
-                || self.was.at(name).value != self.status.at(name).value
+            let is_condition = name.starts_with(char::is_uppercase);
+            if is_condition {
+                holds(&self.was, name) != self.is(name)
+            } else {
+                self.was.at(name).value != self.status.at(name).value
+            }
         })
     }
 

@@ -57,6 +57,7 @@ pub(super) fn lifecycle(lifecycle: &At, context: &PodContext, errors: &mut Field
 /// What is run or asked: one thing.
 fn handler(at: &At, context: &PodContext, errors: &mut FieldErrors) {
     let mut given = false;
+    let at = at.of_any_type();
     for (field, check) in HANDLERS {
         let action = at.at(field);
         if !action.is_set() {

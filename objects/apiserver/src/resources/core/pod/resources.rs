@@ -59,7 +59,7 @@ pub(super) fn of_pod(at: &At, claims: &HashSet<&str>, errors: &mut FieldErrors) 
 /// What a pod costs beside its containers.
 pub(super) fn overhead(at: &At, errors: &mut FieldErrors) {
     // Compat: the path says limits.
-    let place = at.at("limits");
+    let place = at.reported_as("limits");
     for (name, amount) in place.with(at.value).entries() {
         amounts::container_resource_name(name, &amount, errors);
         amounts::resource_quantity(name, &amount, errors);

@@ -103,7 +103,7 @@ fn pod_term(term: &At, errors: &mut FieldErrors) {
     checks::label_selector(&term.at("namespaceSelector"), errors);
     for namespace in term.at("namespaces").items() {
         for fault in formats::dns_label(namespace.text()) {
-            term.at("namespace").invalid_as(errors, namespace.text(), fault);
+            term.reported_as("namespace").invalid_as(errors, namespace.text(), fault);
         }
     }
     match_label_keys(term, errors);
@@ -116,6 +116,7 @@ fn pod_term(term: &At, errors: &mut FieldErrors) {
 
 fn match_label_keys(term: &At, errors: &mut FieldErrors) {
     let selects = term.has("labelSelector");
+    let term = term.of_any_type();
     for name in ["matchLabelKeys", "mismatchLabelKeys"] {
         let keys = term.at(name);
         if !keys.is_empty() && !selects {
