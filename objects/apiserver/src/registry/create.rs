@@ -157,12 +157,7 @@ impl Registry {
                 Ok(there.revision)
             }
             Some(there) => Err(taken(row, name, &there.value)),
-            // Without a time to try again: clients repeat whatever has one, and a name that is made
-            // up would be another one.
-            None => {
-                let message = format!("the outcome of the create is not known: {reason}");
-                Err(Status::unknown(message))
-            }
+            None => Err(refusals::unknown_outcome("create", reason)),
         }
     }
 }

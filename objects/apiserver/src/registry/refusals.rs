@@ -110,12 +110,22 @@ pub(crate) fn other_custom_kind(wanted: &BodyType, kind: &str, name: &str) -> St
     Status::invalid(wanted.group, kind, name, errors)
 }
 
+/// The start of the message of [`unknown_outcome`].
+const UNKNOWN_OUTCOME: &str = "the outcome of the ";
+
+/// Returns the error for a write that the store may still apply. It has no retry delay, because
+/// clients would then repeat the request, and a create with `generateName` would be applied twice.
+pub(crate) fn unknown_outcome(verb: &str, cause: impl std::fmt::Display) -> Status {
+    Status::unknown(format!("{UNKNOWN_OUTCOME}{verb} is not known: {cause}"))
+}
+
 /// Whether a write is stored, by how it ended. After a timeout that is not known (`None`), and what
 /// the object would have must stay taken.
 pub(crate) fn is_stored<T>(ended: &Result<T, Status>) -> Option<bool> {
     match ended {
         Ok(_) => Some(true),
         Err(refusal) if refusal.reason == Reason::Timeout => None,
+        Err(refusal) if refusal.message.starts_with(UNKNOWN_OUTCOME) => None,
         Err(_) => Some(false),
     }
 }

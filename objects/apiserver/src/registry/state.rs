@@ -332,10 +332,6 @@ impl PendingWrite<'_> {
             (None, Some(_)) => None,
             (None, None) => Some(before.map_or(Revision::NONE, |before| before.revision)),
         };
-        done.map(Attempt::Done).ok_or_else(|| {
-            let message = format!("the outcome of the {} is not known: {error}", self.verb);
-            // Without a time to try again: clients repeat whatever has one, creations too.
-            Status::unknown(message)
-        })
+        done.map(Attempt::Done).ok_or_else(|| refusals::unknown_outcome(self.verb, error))
     }
 }

@@ -36,3 +36,19 @@ async fn a_write_whose_answer_was_lost_is_told_as_what_it_was() {
     let gone = api.delete("configmaps a", DeleteOptions::default()).await.expect("it went");
     assert_eq!(gone["details"]["uid"], made["metadata"]["uid"]);
 }
+
+#[tokio::test]
+async fn a_write_that_may_still_be_applied_does_not_count_as_failed() {
+    let storage = Breakable::new();
+    let api = Api::on(storage.clone(), 1);
+    api.create("namespaces", named("default")).await.expect("the namespace is created");
+    api.create("configmaps", named("a")).await.expect("the ConfigMap is created");
+
+    // A write that counts as failed releases its cluster IP and its quota.
+    storage.lose_next_answer(LostWrite::NotDone);
+    assert_eq!(refusals::is_stored(&api.create("configmaps", named("b")).await), None);
+    storage.lose_next_answer(LostWrite::NotDone);
+    let patched = api.merge("configmaps a", json!({"data": {"k": "v"}})).await;
+    assert_eq!(refusals::is_stored(&patched), None);
+    assert_eq!(refusals::is_stored(&api.create("configmaps", named("a")).await), Some(false));
+}
