@@ -14,6 +14,7 @@ mod kinds;
 mod proofs;
 mod skips;
 mod text;
+mod third_party;
 mod type_names;
 pub(crate) mod wrap;
 

@@ -8,7 +8,8 @@ use std::process::Command;
 use anyhow::{Context, Result, ensure};
 use serde_json::Value;
 
-use super::crates::{CRATES, Crate, CrateOwner, THIRD_PARTY, crate_named};
+use super::crates::{CRATES, Crate, crate_named};
+use super::third_party::{CrateOwner, THIRD_PARTY};
 use super::{Findings, Rule};
 
 /// How a dependency is declared.
@@ -102,7 +103,7 @@ fn check_dependency(
         return;
     }
     let Some((_, owner)) = THIRD_PARTY.iter().find(|(name, _)| *name == uses) else {
-        let message = format!("`{uses}` has no owner: add it to xtask/src/tidy/crates.rs");
+        let message = format!("`{uses}` has no owner: add it to xtask/src/tidy/third_party.rs");
         findings.add(Rule::Owner, place, 0, message);
         return;
     };
