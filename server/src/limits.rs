@@ -14,8 +14,6 @@ pub const REQUEST_BYTES_ADVISED_MAX: u64 = 10 * 1024 * 1024;
 pub const REQUEST_BYTES_CEILING: u64 = 64 * 1024 * 1024;
 /// A message may be this much larger on the wire than `--max-request-bytes`. *Source*: etcd.
 pub const REQUEST_OVERHEAD_BYTES: usize = 512 * 1024;
-/// Largest lease time in seconds. *Source*: etcd `MaxLeaseTTL`.
-pub const LEASE_TTL_S_MAX: i64 = 9_000_000_000;
 /// How often the leader looks for expired leases. *Source*: etcd.
 pub const LEASE_SCAN_INTERVAL: Duration = Duration::from_millis(500);
 /// Most revokes of expired leases that are proposed and not yet applied. They fill a few log
