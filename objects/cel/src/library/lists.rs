@@ -155,7 +155,6 @@ fn push_flat<'a>(list: &List<'a>, levels: i64, flat: &mut Vec<Value<'a>>) {
 /// The elements in the order of their keys.
 fn sorted<'a>(list: &List<'a>, keys: &List<'a>) -> EvalResult<'a> {
     let mut pairs: Vec<(Value<'a>, Value<'a>)> = keys.iter().zip(list.iter()).collect();
-    let mut failure = None;
     if let Some((first, _)) = pairs.first() {
         let wanted = first.type_of();
         if compare(first, first).is_none() {
@@ -165,13 +164,12 @@ fn sorted<'a>(list: &List<'a>, keys: &List<'a>) -> EvalResult<'a> {
             return Err(Failure::error("list elements must have the same type"));
         }
     }
-    pairs.sort_by(|(one, _), (other, _)| {
-        ordering(one, other).unwrap_or_else(|error| {
-            failure = Some(error);
-            Ordering::Equal
-        })
-    });
-    failure.map_or(Ok(Value::list(pairs.into_iter().map(|(_, element)| element).collect())), Err)
+    // `sort_by` may panic without a total order, so NaN is rejected first.
+    for neighbours in pairs.windows(2) {
+        ordering(&neighbours[0].0, &neighbours[1].0)?;
+    }
+    pairs.sort_by(|(one, _), (other, _)| ordering(one, other).unwrap_or(Ordering::Equal));
+    Ok(Value::list(pairs.into_iter().map(|(_, element)| element).collect()))
 }
 
 fn range<'a>(arguments: &Arguments<'_, 'a>) -> EvalResult<'a> {
