@@ -359,3 +359,22 @@ async fn an_owner_named_twice_is_kept_once_and_told() {
           requests; duplicate UID(s) observed: u"]
     );
 }
+
+#[tokio::test]
+async fn an_update_of_a_service_cidr_may_only_add_a_second_family() {
+    let api = Api::new().await;
+    let mut range = named("a");
+    range["spec"] = json!({"cidrs": ["10.1.0.0/24"]});
+    api.create("networking.k8s.io/servicecidrs", range).await.expect("the range is created");
+    for (cidrs, is_accepted) in [
+        (json!([]), false),
+        (json!(["10.1.0.0/24", "not a range"]), false),
+        (json!(["10.1.0.0/24", "10.2.0.0/24"]), false),
+        (json!(["10.1.0.0/24", "fd00::/112"]), true),
+        (json!(["10.1.0.0/24"]), false),
+    ] {
+        let patch = json!({"spec": {"cidrs": cidrs}});
+        let result = api.merge("networking.k8s.io/servicecidrs a", patch).await;
+        assert_eq!(result.is_ok(), is_accepted, "{cidrs}: {result:?}");
+    }
+}

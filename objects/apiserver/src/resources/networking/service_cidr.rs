@@ -18,8 +18,16 @@ pub(crate) const KIND: Kind = Kind {
         create: |it, errors| networks(&it.at("spec.cidrs"), errors),
         update: |new, old, errors| {
             let (now, was) = (new.at("spec.cidrs"), old.at("spec.cidrs"));
+            let adds_family = (was.len(), now.len()) == (1, 2);
+            if now.len() != was.len() && !adds_family {
+                return now.invalid(errors, "field is immutable");
+            }
             for (network, before) in now.items().zip(was.items()) {
                 checks::immutable(&network, &before, errors);
+            }
+            if adds_family {
+                // Compat: kube-apiserver repeats the field's name in the path.
+                networks(&now.reported_as("cidrs").with(now.value), errors);
             }
         },
         ..GENERIC
