@@ -14,7 +14,7 @@ use tokio::time::{Instant, sleep};
 /// The pause after a failed accept. The usual cause is a lack of file descriptors, and the pause
 /// lets other connections close.
 const RETRY_DELAY: Duration = Duration::from_millis(50);
-/// How often the log reports that the limit on connections is reached.
+/// The minimum interval between log warnings that the connection limit is reached.
 const WARNING_INTERVAL: Duration = Duration::from_secs(60);
 
 /// Accepts the connections of one listener, up to a limit.

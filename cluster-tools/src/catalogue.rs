@@ -1,7 +1,7 @@
-//! The errors that an operator can meet, each with a stable id, its cause and the next step.
+//! The errors that an operator can encounter, each with a stable ID, its cause and the next step.
 //!
-//! Invariants: ids are unique and never given to another error; `docs/reference/errors.md` is
-//! generated from this table and a test compares them.
+//! Invariants: IDs are unique and never reused for another error; `docs/reference/errors.md` is
+//! generated from this table, and a test compares them.
 //!
 //! Must not know: where an error arises.
 
@@ -12,7 +12,7 @@ macro_rules! catalogue {
         $name:ident $id:literal $exit_code:literal $title:literal,
         $cause:literal, $next:literal;
     )*) => {
-        /// The name of an error in the code.
+        /// Identifies an error of the catalogue in the code.
         #[derive(Debug, Clone, Copy, PartialEq, Eq)]
         pub enum Id {
             $(
@@ -21,7 +21,7 @@ macro_rules! catalogue {
             )*
         }
 
-        /// Every error, in the order of their ids.
+        /// All errors, ordered by ID.
         pub const TABLE: &[CatalogueEntry] = &[
             $(CatalogueEntry {
                 name: Id::$name,
@@ -35,20 +35,20 @@ macro_rules! catalogue {
     };
 }
 
-/// One error as it is explained.
+/// The description of one error, as shown to the user.
 #[derive(Debug)]
 pub struct CatalogueEntry {
-    /// Its name in the code.
+    /// The error's name in the code.
     pub name: Id,
-    /// What scripts and pages call it.
+    /// The stable ID that scripts and documentation use, such as `E-CTL-001`.
     pub id: &'static str,
     /// The exit code of the process.
     pub exit_code: u8,
-    /// In a few words.
+    /// A short summary of the error.
     pub title: &'static str,
-    /// Why it happens.
+    /// The likely cause of the error.
     pub cause: &'static str,
-    /// What to do about it.
+    /// The recommended next step for the user.
     pub next: &'static str,
 }
 
@@ -193,13 +193,13 @@ catalogue! {
         "Run the same command again: it copies only the differences. If the source is compacted often, stop its writers first.";
 }
 
-/// The entry of an error.
+/// Returns the catalogue entry of an error.
 #[must_use]
 pub fn entry(id: Id) -> &'static CatalogueEntry {
     TABLE.iter().find(|entry| entry.name == id).unwrap_or(&TABLE[0])
 }
 
-/// Which error a broken connection is, by the transport's words.
+/// Classifies a connection failure by the transport's error message.
 pub(crate) fn of_connection(reason: &str) -> Id {
     let reason = reason.to_lowercase();
     let has = |words: &[&str]| words.iter().any(|word| reason.contains(word));
@@ -214,7 +214,7 @@ pub(crate) fn of_connection(reason: &str) -> Id {
     }
 }
 
-/// Parts of etcd's messages, and which error they are.
+/// Substrings of etcd's error messages, each with the catalogue error that it indicates.
 const MESSAGES: &[(&str, Id)] = &[
     ("Timeout expired", Id::Timeout),
     ("context deadline exceeded", Id::Timeout),
@@ -257,7 +257,7 @@ const MESSAGES: &[(&str, Id)] = &[
     ("not leader", Id::NotLeader),
 ];
 
-/// Which error an answer of the server is.
+/// Classifies an error status from the server by its message and code.
 pub(crate) fn of_status(code: Code, message: &str) -> Id {
     if let Some((_, id)) = MESSAGES.iter().find(|(part, _)| message.contains(part)) {
         return *id;
@@ -267,7 +267,7 @@ pub(crate) fn of_status(code: Code, message: &str) -> Id {
         Code::DeadlineExceeded => Id::Timeout,
         Code::Unauthenticated => Id::NoUser,
         Code::PermissionDenied => Id::PermissionDenied,
-        // A client port names the method that it lacks.
+        // A client port names the unimplemented method, so an empty message indicates a peer port.
         Code::Unimplemented if message.is_empty() => Id::PeerPort,
         Code::Unimplemented => Id::Unimplemented,
         Code::InvalidArgument | Code::FailedPrecondition | Code::OutOfRange => Id::BadRequest,
@@ -275,7 +275,7 @@ pub(crate) fn of_status(code: Code, message: &str) -> Id {
     }
 }
 
-/// The page `docs/reference/errors.md`.
+/// Renders the page `docs/reference/errors.md`.
 #[must_use]
 pub fn errors_page() -> String {
     let mut page = String::from(

@@ -1,10 +1,11 @@
-//! Gives a finished file its final name, so that the name survives a power cut.
+//! Renames a finished file so that the new name survives a power failure.
 
 use std::fs::File;
 use std::io::{self, ErrorKind};
 use std::path::Path;
 
-/// Renames a synced file within its directory. *Durability*: on return.
+/// Renames an already synced file within its directory. *Durability*: the rename is durable on
+/// return.
 pub(crate) fn rename(from: &Path, to: &Path) -> io::Result<()> {
     std::fs::rename(from, to)?;
     let synced = File::open(to.with_file_name(".")).and_then(|directory| directory.sync_all());

@@ -1,4 +1,4 @@
-//! From a list of endpoints to plain gRPC channels, for the tools without options of their own.
+//! Opens a plain gRPC channel from a list of endpoints, for tools that have no connection options.
 //!
 //! Must not know: any particular RPC.
 
@@ -7,9 +7,9 @@ use tonic::transport::Channel;
 use crate::ToolError;
 use crate::wire::DialOptions;
 
-/// The channel to the first endpoint that answers.
+/// Returns a channel to the first endpoint that accepts a connection.
 ///
-/// *Errors*: `Connection` with the last endpoint's reason when none does.
+/// *Errors*: `Connection` with the last endpoint's error if none does.
 pub async fn connect(endpoints: &[String]) -> Result<Channel, ToolError> {
     let dialing = DialOptions::default();
     let mut last = ToolError::Usage("no endpoint given".to_owned());

@@ -1,56 +1,57 @@
 //! The errors of operator commands, and their exit codes.
 //!
-//! Invariant: every error has an entry in [`crate::catalogue`]: a stable id, a cause and a next
-//! step. Exit codes are etcdctl's (pkg/cobrautl): scripts that test them keep working.
+//! Invariant: every error has an entry in [`crate::catalogue`] with a stable ID, a cause and a next
+//! step. The exit codes match etcdctl's (pkg/cobrautl), so scripts that test them keep working.
 
 use crate::catalogue::{self, CatalogueEntry, Id};
 
-/// The end of a failed command.
+/// The error with which a command fails.
 #[derive(Debug, thiserror::Error)]
 pub enum ToolError {
-    /// The arguments make no sense; nothing was sent.
+    /// The arguments are invalid; no request was sent.
     #[error("{0}")]
     Usage(String),
     /// No endpoint could be reached; nothing was sent.
     #[error("cannot reach {endpoint}: {reason}")]
     Connection {
-        /// The endpoint as it was given.
+        /// The endpoint as the user specified it.
         endpoint: String,
-        /// The transport's words.
+        /// The error message from the transport.
         reason: String,
     },
-    /// The server answered with an error.
+    /// The server returned an error.
     #[error("{}", said(.0))]
     Rpc(#[from] tonic::Status),
-    /// Some members answered badly or not at all; the table printed says which.
+    /// Some members are unhealthy or did not respond. The printed table shows which.
     #[error("{0}")]
     Unhealthy(String),
     /// Reading a file, or writing to standard output, failed.
     #[error(transparent)]
     Io(#[from] std::io::Error),
-    /// A member's files are damaged, or are not what they should be.
+    /// A member's files are damaged or have an unexpected format.
     #[error("{0}")]
     Damaged(String),
-    /// Any other error of the catalogue.
+    /// Any other error from the catalogue, identified by its ID.
     #[error("{text}")]
     Of {
-        /// Its entry in the catalogue.
+        /// The ID of the error's entry in the catalogue.
         id: Id,
-        /// What happened, with the names of this case.
+        /// The error message, with the details of this occurrence.
         text: String,
     },
-    /// A verdict that was printed already: nothing more is said.
+    /// The command has already printed its result, and exits with this code without another
+    /// message.
     #[error("exit code {0}")]
     Verdict(u8),
 }
 
 impl ToolError {
-    /// An error of the catalogue.
+    /// Creates an error from a catalogue ID and a message.
     pub fn of(id: Id, text: impl Into<String>) -> Self {
         Self::Of { id, text: text.into() }
     }
 
-    /// The entry of the catalogue that explains this error.
+    /// Returns the catalogue entry that explains this error.
     #[must_use]
     pub fn entry(&self) -> &'static CatalogueEntry {
         catalogue::entry(match self {
@@ -70,7 +71,7 @@ impl ToolError {
         })
     }
 
-    /// The process's exit code; the catalogue says which error has which.
+    /// Returns the process exit code for this error, as the catalogue defines it.
     #[must_use]
     pub fn exit_code(&self) -> u8 {
         match self {
@@ -80,14 +81,14 @@ impl ToolError {
     }
 }
 
-/// What the transport says of a call that never got an answer of the server.
+/// Returns the transport's error message if the call failed without a response from the server.
 fn transport(status: &tonic::Status) -> Option<String> {
     let source = std::error::Error::source(status)?;
     let is_ours = source.is::<tonic::transport::Error>() || status.message() == "transport error";
     is_ours.then(|| innermost(source))
 }
 
-/// The transport's error if the call failed there, or else the server's message.
+/// Returns the transport's error if the call failed there, or else the server's message.
 fn said(status: &tonic::Status) -> String {
     transport(status).unwrap_or_else(|| match status.message() {
         "" => status.code().description().to_owned(),
@@ -95,7 +96,8 @@ fn said(status: &tonic::Status) -> String {
     })
 }
 
-/// The last cause in the chain: `Connection refused` rather than `transport error`.
+/// Returns the message of an error's root cause, such as `Connection refused` rather than
+/// `transport error`.
 pub(crate) fn innermost(error: &dyn std::error::Error) -> String {
     let mut cause = error;
     while let Some(source) = cause.source() {

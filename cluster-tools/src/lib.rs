@@ -1,12 +1,11 @@
 //! Tools for operators: `ctl` talks to a running cluster over its public API, `bench` puts load on
-//! one, and `util` reads a stopped member's files.
+//! a cluster, and `util` reads a stopped member's files.
 //!
-//! Invariants: `ctl` and `bench` use only the published etcd API, so they work against the real
-//! etcd as well; `util` opens files for reading only. Results go to standard output, everything
-//! else to standard error, and the exit code distinguishes the outcomes (see
-//! [`ToolError::exit_code`]).
+//! Invariants: `ctl` and `bench` use only the public etcd API, so they also work against etcd;
+//! `util` opens files for reading only. Results go to standard output, everything else to standard
+//! error, and the exit code distinguishes the outcomes (see [`ToolError::exit_code`]).
 //!
-//! Must not know: how the server is built inside.
+//! Must not know: the server's internals.
 
 pub mod bench;
 pub mod catalogue;
@@ -24,18 +23,18 @@ pub use error::ToolError;
 use std::io::Write as _;
 use std::process::ExitCode;
 
-/// By which name the program was called.
+/// The name under which the program was invoked.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum CalledAs {
-    /// `engram`
+    /// Invoked as `engram`.
     Engram,
-    /// `etcdctl`, in the place of one of this version.
+    /// Invoked as `etcdctl`, as a replacement for the given etcdctl version.
     Etcdctl(&'static str),
-    /// `etcdutl`, in the place of one of this version.
+    /// Invoked as `etcdutl`, as a replacement for the given etcdutl version.
     Etcdutl(&'static str),
 }
 
-/// Prints the error a verb ended with and turns it into the exit code.
+/// Prints a subcommand's error, if any, and returns the exit code for its result.
 fn finish(result: Result<(), ToolError>) -> ExitCode {
     match result {
         Ok(()) => ExitCode::SUCCESS,
@@ -57,7 +56,7 @@ fn finish(result: Result<(), ToolError>) -> ExitCode {
     }
 }
 
-/// Runs one verb to its end on a small runtime of its own.
+/// Runs a subcommand to completion on its own small runtime, and returns its exit code.
 fn block_on<F>(worker_threads: usize, verb: F) -> ExitCode
 where
     F: Future<Output = Result<(), ToolError>>,

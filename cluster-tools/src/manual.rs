@@ -1,6 +1,6 @@
-//! Shell completions and man pages, made of a command tree.
+//! Generates shell completions and man pages from a command tree.
 //!
-//! Must not know: which commands there are.
+//! Must not know: which commands exist.
 
 use std::path::Path;
 
@@ -9,12 +9,13 @@ use clap_complete::Shell;
 
 use crate::ToolError;
 
-/// The shells that scripts are made for, in the words of `engram completions`.
+/// The shells for which completion scripts are generated, by the names that `engram completions`
+/// accepts.
 pub const SHELLS: [&str; 3] = ["bash", "zsh", "fish"];
 
-/// The completion script of a shell for this tree.
+/// Generates a shell's completion script for a command tree.
 ///
-/// *Errors*: `Usage` for a shell that is not one of [`SHELLS`].
+/// *Errors*: `Usage` for a shell that is not in [`SHELLS`].
 pub fn completions(shell: &str, mut tree: Command) -> Result<Vec<u8>, ToolError> {
     let known = SHELLS.contains(&shell).then(|| Shell::from_str(shell, false).ok()).flatten();
     let known = known.ok_or_else(|| {
@@ -26,16 +27,16 @@ pub fn completions(shell: &str, mut tree: Command) -> Result<Vec<u8>, ToolError>
     Ok(script)
 }
 
-/// The man page of the tree's root alone.
+/// Renders the man page of the root command only.
 pub fn page(tree: Command) -> Result<Vec<u8>, ToolError> {
     let mut page = Vec::new();
     clap_mangen::Man::new(tree).render(&mut page)?;
     Ok(page)
 }
 
-/// Writes a page for each command of the tree into a folder; how many.
+/// Writes a man page for each command in the tree to a directory, and returns the number of pages.
 ///
-/// *Errors*: `Io` when the folder cannot be made or written.
+/// *Errors*: `Io` if the directory cannot be created or written.
 pub fn pages(tree: Command, folder: &Path) -> Result<usize, ToolError> {
     std::fs::create_dir_all(folder)?;
     let mut tree = tree.disable_help_subcommand(true);

@@ -20,7 +20,7 @@ const WORDS: [&str; 11] = [
     "version",
 ];
 
-/// Commands of `engram ctl` that people type without `ctl`.
+/// Subcommands of `engram ctl` that users tend to type without `ctl`.
 const CTL_WORDS: [&str; 10] =
     ["get", "put", "del", "ls", "txn", "watch", "lease", "member", "doctor", "top"];
 
@@ -52,12 +52,12 @@ pub(crate) fn print() -> ExitCode {
     say(HELP)
 }
 
-/// Prints our own version and that of the API.
+/// Prints Engram's version and the version of the etcd API.
 pub(crate) fn print_version() -> ExitCode {
     say(&format!("engram {ENGRAM_VERSION} (etcd API {ETCD_VERSION})\n"))
 }
 
-/// Go's name of this kind of machine.
+/// Returns Go's name for this machine's architecture.
 pub(crate) fn go_arch() -> &'static str {
     match std::env::consts::ARCH {
         "x86_64" => "amd64",
@@ -66,7 +66,8 @@ pub(crate) fn go_arch() -> &'static str {
     }
 }
 
-/// Compat: the shape of etcd's four lines; drivers of etcd binaries parse the first one.
+/// Prints the version as etcd does. Compat: the four lines have etcd's format, because programs
+/// that launch etcd binaries parse the first line.
 pub(crate) fn print_etcd_version() -> ExitCode {
     let machine = go_arch();
     say(&format!(
@@ -76,7 +77,7 @@ pub(crate) fn print_etcd_version() -> ExitCode {
     ))
 }
 
-/// Refuses a command that does not exist.
+/// Reports an unknown command, with a suggestion if there is a similar one.
 pub(crate) fn unknown(word: &str) -> ExitCode {
     let meant = match CTL_WORDS.contains(&word) {
         true => Some(format!("ctl {word}")),
@@ -87,7 +88,7 @@ pub(crate) fn unknown(word: &str) -> ExitCode {
     ExitCode::from(2)
 }
 
-/// Writes to standard output; a reader that went away is not an error.
+/// Writes text to standard output. A closed pipe is not an error.
 pub(crate) fn say(text: &str) -> ExitCode {
     let mut out = std::io::stdout().lock();
     match out.write_all(text.as_bytes()).and_then(|()| out.flush()) {
@@ -97,7 +98,7 @@ pub(crate) fn say(text: &str) -> ExitCode {
     }
 }
 
-/// Writes an error for a person to standard error.
+/// Writes an error message for the user to standard error.
 pub(crate) fn complain(text: &str) {
     // A failed write to standard error cannot be reported.
     drop(writeln!(std::io::stderr().lock(), "engram: {text}"));

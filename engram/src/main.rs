@@ -1,5 +1,6 @@
-//! The one binary of Engram: looks at the first word (or at its own name) and hands over.
-//! No behaviour of its own: it reads arguments and environment, picks implementations and wires.
+//! The Engram binary. It dispatches on its first argument, or on the name under which it was
+//! invoked. It has no logic of its own: it reads arguments and the environment, chooses
+//! implementations and connects them.
 
 mod apiserver;
 mod component;
@@ -22,8 +23,8 @@ use tikv_jemallocator::Jemalloc;
 use crate::server::wiring;
 use crate::system::dns;
 
-/// Also RocksDB's. Many threads take and give back small pieces with each write: it spares a tenth
-/// of a put's processor time.
+/// jemalloc is the global allocator, which RocksDB uses too. Each write makes many threads allocate
+/// and free small blocks, and jemalloc saves a tenth of a put's CPU time.
 #[global_allocator]
 static ALLOCATOR: Jemalloc = Jemalloc;
 
@@ -69,7 +70,7 @@ fn run_command() -> ExitCode {
     }
 }
 
-/// Whether the program was called by this name, whatever its folder.
+/// Returns whether the program was invoked under this name, ignoring its directory.
 fn named(called: &OsString, name: &str) -> bool {
     std::path::Path::new(called).file_name().is_some_and(|file| file == name)
 }

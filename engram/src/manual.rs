@@ -1,6 +1,7 @@
-//! `engram completions` and `engram man`: the binary's whole command tree, for shells and for man.
+//! `engram completions` and `engram man`: generate shell completions and man pages from the
+//! binary's whole command tree.
 //!
-//! Invariant: every word of the help is in the tree, with the flags of its own table.
+//! Invariant: every command in the help text is in the tree, with the flags from its own table.
 
 use std::ffi::OsString;
 use std::path::PathBuf;
@@ -12,7 +13,7 @@ use cluster_tools::{ToolError, manual};
 use crate::component::flags::{Flag as ComponentFlag, Treatment as ComponentTreatment};
 use crate::{apiserver, controllers, dev, help, node};
 
-/// Prints the completion script of the shell named.
+/// Prints the completion script for the shell that the arguments name.
 pub(crate) fn completions(mut words: impl Iterator<Item = OsString>) -> ExitCode {
     let shell = words.next().unwrap_or_default();
     let shells = manual::SHELLS.join("|");
@@ -32,7 +33,7 @@ pub(crate) fn completions(mut words: impl Iterator<Item = OsString>) -> ExitCode
     }
 }
 
-/// Prints the main page, or writes all pages to a folder.
+/// Prints the main man page, or writes all man pages to a directory.
 pub(crate) fn man(mut words: impl Iterator<Item = OsString>) -> ExitCode {
     let folder = words.next();
     if folder.as_ref().is_some_and(|word| word == "--help" || word == "-h") {
@@ -62,7 +63,7 @@ fn failed(error: &ToolError) -> ExitCode {
     ExitCode::from(2)
 }
 
-/// Everything that the binary understands.
+/// Builds the command tree with all commands and flags of the binary.
 fn tree() -> Command {
     let named = |name: &'static str, command: Command| command.name(name).display_name(name);
     let shell = Arg::new("SHELL").required(true).value_parser(manual::SHELLS);
@@ -104,7 +105,7 @@ fn server() -> Command {
             _ => argument.action(ArgAction::Set),
         })
     });
-    // `--version` and `--help` stand in etcd's own table.
+    // `--version` and `--help` are already in the table of etcd's flags.
     Command::new("server")
         .about("Run one member of a store; takes etcd's flags and ETCD_* variables")
         .disable_help_flag(FLAGS.iter().any(|flag| flag.name == "help"))

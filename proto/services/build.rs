@@ -1,13 +1,14 @@
-//! Generates the gRPC services twice from the `.proto` files of the messages crate.
+//! Generates the gRPC services twice, for servers and for clients, from the `.proto` files of the
+//! messages crate.
 //!
-//! Servers speak the spliced forms of the hot answers, so that stored bytes reach the socket
-//! without being decoded; clients speak the plain forms. Both name the types of the messages
-//! crate, and no message is generated here.
+//! Servers use the spliced forms of the hot-path responses, so stored bytes reach the socket
+//! without being decoded; clients use the plain forms. Both refer to the types of the messages
+//! crate, so no message types are generated here.
 
 use std::error::Error;
 use std::path::{Path, PathBuf};
 
-/// Where the `.proto` files live, seen from this crate.
+/// The directory of the `.proto` files, relative to this crate.
 const ROOT: &str = "../messages/proto";
 
 const SERVICES: &[&str] = &[
@@ -22,7 +23,7 @@ const SERVICES: &[&str] = &[
     "engram/peer.proto",
 ];
 
-/// Every package, and where its messages are.
+/// Every protobuf package, with the Rust module that contains its messages.
 const PACKAGES: &[(&str, &str)] = &[
     (".etcdserverpb", "::proto::etcdserverpb"),
     (".mvccpb", "::proto::mvccpb"),
@@ -33,10 +34,10 @@ const PACKAGES: &[(&str, &str)] = &[
     (".engram.peer", "::proto::peer"),
 ];
 
-/// What encodes and decodes them.
+/// The path of the codec that encodes and decodes the messages.
 const CODEC: &str = "crate::codec::FittedCodec";
 
-/// The answers that servers give in their spliced form.
+/// The responses that servers return in spliced form.
 const SPLICED: &[&str] = &[
     "DeleteRangeResponse",
     "PutResponse",
@@ -69,7 +70,7 @@ fn main() -> Result<(), Box<dyn Error>> {
     Ok(())
 }
 
-/// The settings of both generations.
+/// Returns a builder with the settings that client and server generation share.
 fn builder(out: &Path) -> Result<tonic_prost_build::Builder, std::io::Error> {
     std::fs::create_dir_all(out)?;
     let mut builder = tonic_prost_build::configure().out_dir(out).codec_path(CODEC);

@@ -1,9 +1,9 @@
-//! How fast the Raft log is: entries per second, latency and entries per sync, by how many appends
-//! wait.
+//! Benchmarks the Raft log: entries per second, latency and entries per sync, by the number of
+//! concurrent appends.
 //!
 //! `cargo run --release -p engram-raft --example log_bench -- DIR [SECONDS] [PAYLOAD_BYTES]
-//! [WAITING..]`. Numbers of one run compare only with numbers of the same machine and hour; ADR 1
-//! has some.
+//! [WAITING..]`. Results are comparable only if they come from the same machine at about the same
+//! time; ADR 1 lists some.
 //!
 //! Must not know: consensus; it appends opaque entries and waits for their callbacks.
 
@@ -17,7 +17,7 @@ use engram_raft::log::{
     Log, LogEntry, LogLimits, LogOwner, LogPosition, RealLogFiles, SyncLatency, on_thread,
 };
 
-/// An entry of which only the size matters.
+/// A log entry whose content is irrelevant; only its size matters.
 #[derive(Clone)]
 struct Opaque {
     index: u64,
@@ -50,7 +50,8 @@ impl LogEntry for Opaque {
     }
 }
 
-/// One run: at most this many appends wait at a time, for this long.
+/// The parameters of one benchmark run: the maximum number of pending appends, the duration and the
+/// payload size.
 struct Round {
     waiting: usize,
     lasts: Duration,
@@ -66,7 +67,7 @@ struct BenchOutcome {
 
 type Failure = Box<dyn std::error::Error>;
 
-/// Entries between two purges, so that segments come back.
+/// The number of entries between two purges, which let the log reuse segments.
 const PURGE_EVERY: u64 = 50_000;
 
 fn main() -> Result<(), Failure> {
@@ -106,7 +107,7 @@ fn run(directory: &Path, round: &Round) -> Result<BenchOutcome, Failure> {
     Ok(BenchOutcome { entries: latencies.len() as u64, took, latencies, syncs })
 }
 
-/// Waits until the next segment was made, so that only its use is measured.
+/// Waits until the spare segment has been created, so that its creation is not measured.
 fn wait_for_spare(directory: &Path) -> Result<(), Failure> {
     let full_bytes = LogLimits::default().segment_bytes;
     let deadline = Instant::now() + Duration::from_secs(60);
@@ -123,7 +124,7 @@ fn wait_for_spare(directory: &Path) -> Result<(), Failure> {
     Err("the log made no spare segment".into())
 }
 
-/// Keeps `round.waiting` appends under way; returns how long each waited.
+/// Keeps `round.waiting` appends in flight, and returns the latency of each append.
 fn append_for(
     log: &Log<Opaque>,
     round: &Round,
@@ -141,7 +142,7 @@ fn append_for(
         if open && waiting < round.waiting {
             let (done, asked) = (done.clone(), Instant::now());
             let entry = Opaque { index, payload: payload.clone() };
-            // The channel has room for every append that may wait.
+            // The channel's capacity covers all pending appends, so sending never blocks.
             let tell = Box::new(move |result: std::io::Result<()>| {
                 drop(done.send(result.map(|()| asked)));
             });

@@ -1,8 +1,9 @@
 //! A member's configuration, and the values derived from it.
 //!
-//! Invariant: every member of a cluster derives the same ids and the same first membership from the
+//! Invariant: every member of a cluster derives the same IDs and the same first membership from the
 //! same initial cluster.
-//! Must not know: flags, files of configuration, the environment.
+//!
+//! Must not know: flags, configuration files, the environment.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -17,22 +18,22 @@ use crate::types::PeerNode;
 /// A voter of the initial cluster.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct InitialMember {
-    /// Its name; unique in the initial cluster.
+    /// The member's name, unique in the initial cluster.
     pub name: String,
-    /// Where its peers reach it.
+    /// The URLs at which peers reach the member.
     pub peer_urls: Vec<String>,
 }
 
-/// How a member without data begins.
+/// How a member without data starts.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Bootstrap {
-    /// It founds the cluster together with the other initial members.
+    /// The member creates a new cluster together with the other initial members.
     New,
-    /// It was added to a cluster that runs already.
+    /// The member joins a running cluster to which it has been added.
     Existing,
 }
 
-/// Raft's clock, in etcd's two words.
+/// Raft's timing, configured by the same two parameters as in etcd.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Timing {
     /// Interval of the leader's heartbeats, in milliseconds (etcd: 100).
@@ -49,53 +50,54 @@ impl Default for Timing {
 }
 
 impl Timing {
-    /// The election timeout.
+    /// Returns the election timeout.
     pub(crate) fn election(self) -> Duration {
         Duration::from_millis(self.election_ms)
     }
 
-    /// The longest wait for the answer to a heartbeat, in milliseconds.
+    /// Returns the timeout for a heartbeat response, in milliseconds.
     ///
-    /// Much longer than the interval between two heartbeats, so that distance and a short pause of
-    /// a peer cost no leadership; short enough that a lost answer leaves time for another one
-    /// within the lease.
+    /// The timeout is much longer than the heartbeat interval, so that network latency or a short
+    /// pause of a peer does not cost the leadership. It is short enough to leave time for another
+    /// heartbeat within the lease if a response is lost.
     pub(crate) fn heartbeat_answer_max_ms(self) -> u64 {
         (self.election_ms / 2).max(self.heartbeat_ms)
     }
 
-    /// The longest wait for a vote, in milliseconds. The voter writes it to its disk first, so the
-    /// wait is as long as openraft allows: just below the lease.
+    /// Returns the timeout for a vote response, in milliseconds. The voter must first write its
+    /// vote to disk, so the timeout is as long as openraft allows: just below the lease.
     pub(crate) fn vote_answer_max_ms(self) -> u64 {
         self.lease_ms() - 1
     }
 
-    /// How long a quorum's acknowledgement proves leadership, in milliseconds.
+    /// Returns the leader lease in milliseconds: how long a quorum's acknowledgement proves
+    /// leadership.
     ///
-    /// Invariant: shorter than the election timeout, so that an isolated leader steps down before
-    /// another member campaigns, even with some clock drift.
+    /// Invariant: the lease is shorter than the election timeout, so that an isolated leader steps
+    /// down before another member campaigns, even with some clock drift.
     pub(crate) fn lease_ms(self) -> u64 {
         (self.election_ms * 9 / 10).max(self.heartbeat_answer_max_ms() + 2)
     }
 
-    /// How long a proposal or a read may take before its outcome is unknown.
+    /// Returns the timeout of a proposal or a read, after which its outcome is unknown.
     ///
     /// *Source*: etcd, five seconds for queues and disks plus two election timeouts.
     pub fn request_timeout(self) -> Duration {
         Duration::from_secs(5) + 2 * Duration::from_millis(self.election_ms)
     }
 
-    /// How long a quorum's acknowledgement proves leadership.
+    /// Returns the leader lease: how long a quorum's acknowledgement proves leadership.
     pub fn lease(self) -> Duration {
         Duration::from_millis(self.lease_ms())
     }
 
-    /// How long a follower waits for a silent leader.
+    /// Returns how long a follower still recognizes a leader that it has not heard from.
     pub fn patience(self) -> Duration {
         3 * self.lease() / 2
     }
 }
 
-/// When state is flushed and the log is cut.
+/// The thresholds for flushing the state and purging the Raft log.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Retention {
     /// State is flushed when this many bytes of entries were applied since the last flush.
@@ -103,9 +105,9 @@ pub struct Retention {
     /// State is flushed when entries were applied and this much time has passed since the last
     /// flush.
     pub flush_interval: Duration,
-    /// Entries kept below the flushed state for followers that lag, in number.
+    /// The number of entries before the flushed state that are kept for lagging followers.
     pub keep_entries: u64,
-    /// Log kept for followers that lag, and while a snapshot is sent, in bytes.
+    /// The number of log bytes kept for lagging followers, and while a snapshot is being sent.
     pub keep_bytes: u64,
 }
 
@@ -120,12 +122,12 @@ impl Default for Retention {
     }
 }
 
-/// What a leader asks of a change of the members.
+/// The conditions that a leader enforces on membership changes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct MembershipRules {
-    /// A change is refused while the voters that are in reach would not be enough to decide.
+    /// Whether a change is rejected if the reachable voters would not form a quorum.
     pub strict: bool,
-    /// How many learners there may be.
+    /// The maximum number of learners.
     pub learners_max: usize,
 }
 
@@ -135,40 +137,40 @@ impl Default for MembershipRules {
     }
 }
 
-/// What one member must know to start.
+/// The configuration that a member needs to start.
 #[derive(Clone, Debug)]
 pub struct MemberConfig {
     /// Name of this member; found in `initial_cluster`.
     pub name: String,
-    /// Token that keeps clusters with equal URLs apart.
+    /// The token that distinguishes clusters with the same URLs.
     pub cluster_token: String,
-    /// All initial members, this one among them.
+    /// All initial members, including this member.
     pub initial_cluster: Vec<InitialMember>,
-    /// How to begin when there is no data.
+    /// How the member starts if it has no data.
     pub bootstrap: Bootstrap,
-    /// What this member, when it leads, asks of a change of the members.
+    /// The conditions that this member enforces on membership changes while it is the leader.
     pub rules: MembershipRules,
-    /// Whether a member with data forgets all others and goes on alone, for when the quorum is
-    /// lost for ever. Its log is kept whole: what was never committed may take effect.
+    /// Whether a member with data removes all other members and continues alone, to recover from a
+    /// permanent loss of quorum. Its whole log is kept, so uncommitted entries may take effect.
     pub force_new_cluster: bool,
-    /// Raft's clock.
+    /// The heartbeat interval and election timeout.
     pub timing: Timing,
-    /// When state is flushed and the log is cut.
+    /// The thresholds for flushing the state and purging the Raft log.
     pub retention: Retention,
-    /// Sizes of the log.
+    /// The size limits of the Raft log.
     pub log_limits: LogLimits,
-    /// How long a new member asks its peers whether they know it (etcd: 1 s).
+    /// The timeout for a new member's check of whether its peers already know it (etcd: 1 s).
     pub bootstrap_timeout: Duration,
-    /// Where all randomness of this member comes from: drawn from the system in production, from
-    /// the run's seed in a simulation. Two starts of one member must not share it.
+    /// The seed of all randomness in this member: taken from the system in production, and from the
+    /// run's seed in a simulation. Two starts of one member must use different seeds.
     pub seed: u64,
 }
 
 impl MemberConfig {
-    /// This member's entry in the initial cluster.
+    /// Returns this member's entry in the initial cluster.
     ///
-    /// *Errors*: [`StartError::Config`] when the list is empty, names a member twice, or lacks this
-    /// one.
+    /// *Errors*: [`StartError::Config`] if the list is empty, names a member twice, or lacks this
+    /// member.
     pub fn this_member(&self) -> Result<&InitialMember, StartError> {
         let mut found = None;
         for (position, member) in self.initial_cluster.iter().enumerate() {
@@ -188,16 +190,18 @@ impl MemberConfig {
         found.ok_or(StartError::Config(text))
     }
 
-    /// The ids that follow from the initial cluster, by etcd's static rule.
+    /// Returns the cluster ID and member ID derived from the initial cluster, by etcd's static
+    /// rule.
     ///
-    /// *Errors*: as [`MemberConfig::this_member`].
+    /// *Errors*: the same as for [`MemberConfig::this_member`].
     pub fn static_ids(&self) -> Result<(ClusterId, MemberId), StartError> {
         let this = self.this_member()?;
         let member_id = identity::static_member_id(&this.peer_urls, &self.cluster_token);
         Ok((self.static_cluster_id(), member_id))
     }
 
-    /// Id and peer URLs of every initial member: the voters of the first entry of the log.
+    /// Returns the ID and peer URLs of every initial member. These are the voters in the first log
+    /// entry.
     pub fn initial_nodes(&self) -> BTreeMap<u64, PeerNode> {
         let nodes = self.initial_cluster.iter().map(|member| {
             let id = identity::static_member_id(&member.peer_urls, &self.cluster_token);

@@ -1,13 +1,15 @@
 //! The errors of this crate, grouped by who can handle them.
 //!
-//! Invariant: a caller can always distinguish "certainly not accepted" from "outcome unknown";
-//! nothing that may have been committed is ever reported as refused.
-//! Must not know: gRPC. The door maps [`EtcdError`] to the wire.
+//! Invariant: a caller can always distinguish "certainly not accepted" from "outcome unknown"; a
+//! command that may have been committed is never reported as rejected.
+//!
+//! Must not know: gRPC. The API layer maps [`EtcdError`] to the wire.
 
 use proto::status::EtcdError;
 use store::MemberId;
 
-/// Why a member could not be started. The process must end; a person must look.
+/// An error that prevents a member from starting. The process must exit, and an operator must
+/// intervene.
 #[derive(Debug, thiserror::Error)]
 pub enum StartError {
     /// The configuration contradicts itself.
@@ -24,9 +26,9 @@ pub enum StartError {
     /// The data directory holds a log but no identity, or an identity that cannot be read.
     #[error("identity of the data directory: {0}")]
     Identity(String),
-    /// The cluster to be joined does not know this member, or no peer answered.
+    /// The cluster to join does not know this member, or no peer responded.
     ///
-    /// Compat: etcd's words.
+    /// Compat: the message is etcd's.
     #[error("{0}")]
     Join(String),
     /// The log or the identity file cannot be read or written.
@@ -35,24 +37,25 @@ pub enum StartError {
     /// The state cannot be read or written.
     #[error(transparent)]
     Storage(#[from] store::StorageError),
-    /// The consensus core refused to start.
+    /// The Raft core failed to start.
     #[error("consensus: {0}")]
     Consensus(String),
-    /// A file or thread could not be made.
+    /// A file or thread could not be created.
     #[error(transparent)]
     Io(#[from] std::io::Error),
 }
 
-/// Why a proposal has no answer.
+/// The reason why a proposal did not return a result.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum ProposeError {
-    /// No leader is known that a quorum follows. Not accepted; a retry helps after an election.
+    /// There is no known leader with a quorum. The command was not accepted; retry after an
+    /// election.
     #[error("no leader")]
     NoLeader,
-    /// Too much waits already. Not accepted; a retry helps later.
+    /// Too many commands are pending. The command was not accepted; retry later.
     #[error("too many requests")]
     TooManyRequests,
-    /// The command is larger than the log takes. Not accepted; a retry does not help.
+    /// The command exceeds the log's size limit. It was not accepted, and a retry does not help.
     #[error("request is too large")]
     TooLarge,
     /// The leader changed while the command was in flight: outcome unknown.
@@ -64,13 +67,14 @@ pub enum ProposeError {
     /// The deadline passed while the leader could not be reached: outcome unknown.
     #[error("timed out after the connection to the leader was lost, outcome unknown")]
     ConnectionLost,
-    /// This member stops or has stopped. Outcome unknown when the command had been handed over.
+    /// This member is stopping or has stopped. The outcome is unknown if the command had already
+    /// been submitted.
     #[error("member stopped")]
     Stopped,
 }
 
 impl ProposeError {
-    /// The error etcd reports for it; message and code are in `proto::status`.
+    /// Returns the corresponding etcd error, whose message and code are in `proto::status`.
     pub fn etcd_error(self) -> EtcdError {
         match self {
             Self::NoLeader => EtcdError::NoLeader,
@@ -83,7 +87,7 @@ impl ProposeError {
         }
     }
 
-    /// Whether the command may be, or may still become, committed.
+    /// Returns whether the command may have been committed, or may still be.
     pub fn is_outcome_unknown(self) -> bool {
         matches!(self, Self::LeaderChanged | Self::TimedOut | Self::ConnectionLost | Self::Stopped)
     }
@@ -92,22 +96,22 @@ impl ProposeError {
 /// Why a linearizable read cannot be served. Retrying is always safe.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum ReadIndexError {
-    /// No leader is known that a quorum follows.
+    /// There is no known leader with a quorum.
     #[error("no leader")]
     NoLeader,
     /// No quorum confirmed the leader, or the local state did not catch up, before the deadline.
     #[error("timed out")]
     TimedOut,
-    /// The leader changed while it was asked.
+    /// The leader changed during the read index request.
     #[error("leader changed")]
     LeaderChanged,
-    /// This member stops or has stopped.
+    /// This member is stopping or has stopped.
     #[error("member stopped")]
     Stopped,
 }
 
 impl ReadIndexError {
-    /// The error etcd reports for it; message and code are in `proto::status`.
+    /// Returns the corresponding etcd error, whose message and code are in `proto::status`.
     pub fn etcd_error(self) -> EtcdError {
         match self {
             Self::NoLeader => EtcdError::NoLeader,
@@ -118,28 +122,28 @@ impl ReadIndexError {
     }
 }
 
-/// Why the leadership did not move.
+/// The reason why a leadership transfer failed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum TransferError {
-    /// This member does not lead.
+    /// This member is not the leader.
     #[error("not leader")]
     NotLeader,
     /// The chosen member is unknown or does not vote.
     #[error("bad leader transferee")]
     BadTransferee,
-    /// No voter is in reach that could take over.
+    /// No reachable voter can take over the leadership.
     #[error("unhealthy cluster")]
     Unhealthy,
     /// The chosen member did not take over in time.
     #[error("leader transfer took too long")]
     TimedOut,
-    /// This member stops or has stopped.
+    /// This member is stopping or has stopped.
     #[error("member stopped")]
     Stopped,
 }
 
 impl TransferError {
-    /// The error etcd reports for it; message and code are in `proto::status`.
+    /// Returns the corresponding etcd error, whose message and code are in `proto::status`.
     pub fn etcd_error(self) -> EtcdError {
         match self {
             Self::NotLeader => EtcdError::NotLeader,
@@ -151,7 +155,7 @@ impl TransferError {
     }
 }
 
-/// Why a change of the membership was refused or has no answer.
+/// The reason why a membership change was rejected or has an unknown outcome.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum MembershipError {
     /// The member is not part of the cluster.
@@ -169,34 +173,35 @@ pub enum MembershipError {
     /// The learner lags too far behind the leader.
     #[error("can only promote a learner member which is in sync with leader")]
     LearnerNotReady,
-    /// There are as many learners as there may be.
+    /// The cluster already has the maximum number of learners.
     #[error("too many learner members in cluster")]
     TooManyLearners,
     /// The change would leave no voter.
     #[error("re-configuration failed due to not enough started members")]
     NotEnoughStarted,
-    /// The voters in reach would be too few to decide. A retry helps when more are back.
+    /// The reachable voters would not form a quorum. Retry when more voters are back.
     #[error("unhealthy cluster")]
     OutOfReach,
-    /// Enough voters answer, but too few have been connected for long. A retry helps in seconds.
+    /// Enough voters respond, but too few have been connected for long enough. Retry in a few
+    /// seconds.
     #[error("unhealthy cluster")]
     NotSettled,
-    /// Another change is under way. A retry helps later.
+    /// Another membership change is in progress. Retry later.
     #[error("unhealthy cluster")]
     Busy,
-    /// No leader is known that a quorum follows.
+    /// There is no known leader with a quorum.
     #[error("no leader")]
     NoLeader,
     /// The deadline passed: outcome unknown.
     #[error("timed out, outcome unknown")]
     TimedOut,
-    /// This member stops or has stopped.
+    /// This member is stopping or has stopped.
     #[error("member stopped")]
     Stopped,
 }
 
 impl MembershipError {
-    /// The error etcd reports for it; message and code are in `proto::status`.
+    /// Returns the corresponding etcd error, whose message and code are in `proto::status`.
     pub fn etcd_error(&self) -> EtcdError {
         match self {
             Self::NotFound => EtcdError::MemberNotFound,
@@ -214,7 +219,7 @@ impl MembershipError {
     }
 }
 
-/// Why a call to a peer has no answer.
+/// The reason why a call to a peer failed.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum PeerError {
     /// The peer cannot be reached: the call was certainly not handled.
@@ -226,18 +231,18 @@ pub enum PeerError {
     /// The peer belongs to another cluster, is another member, or does not know the caller.
     #[error("peer refused the identity: {0}")]
     Identity(String),
-    /// The peer stops, or cannot handle the call now. It was not handled.
+    /// The peer is stopping or temporarily cannot handle the call. The call was not handled.
     #[error("peer refused: {0}")]
     Refused(String),
 }
 
 impl PeerError {
-    /// Whether the peer certainly did nothing about the call.
+    /// Returns whether the peer certainly did not process the call.
     pub fn is_certainly_not_handled(&self) -> bool {
         !matches!(self, Self::NoAnswer(_))
     }
 
-    /// The refusal of a call that names the wrong cluster or member.
+    /// Returns the error for a call that reached a different member than it was addressed to.
     pub fn wrong_member(expected: MemberId, found: MemberId) -> Self {
         Self::Identity(format!("call for member {:x} reached member {:x}", found.0, expected.0))
     }

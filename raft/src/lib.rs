@@ -62,5 +62,5 @@ pub use peer::url::PeerUrl;
 pub use peer::{Lane, LeaderCalls, PeerAddress, PeerAnswer, PeerAnswers, PeerHandler, Transport};
 pub use start::restore::{RestorePlan, RestoredState, bind_restored, restored, taken_over};
 
-/// openraft over this system's types and state machine.
+/// The openraft node, instantiated with Engram's types and state machine.
 pub(crate) type Raft = openraft::Raft<types::TypeConfig, apply::machine::Machine>;

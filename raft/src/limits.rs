@@ -1,81 +1,85 @@
-//! Every bound of this room in one place.
+//! All size and time limits of this crate.
 //!
-//! Invariant: nothing in the room grows with the load alone; each queue, message and cache names
-//! its limit here, and limits that depend on each other are tied below.
+//! Invariant: nothing in this crate grows without bound under load. Each queue, message and cache
+//! has its limit here, and assertions below tie dependent limits together.
+//!
 //! Must not know: flags and their defaults (those belong to `server`).
 
 use std::time::Duration;
 
-/// Largest encoded batch the batcher builds out of several commands, in bytes. One command may be
-/// larger by itself: it then travels alone.
+/// The maximum encoded size of a batch of several commands, in bytes. A single larger command gets
+/// a batch of its own.
 pub(crate) const BATCH_BYTES_MAX: usize = 1 << 20;
 
-/// Most commands in one batch.
+/// The maximum number of commands in one batch.
 pub(crate) const BATCH_COMMANDS_MAX: usize = 4096;
 
-/// Batches handed to the log whose commit is still unknown. Two keep the disk and the network busy
-/// while the next batch gathers everything that waits; more would only make batches smaller.
+/// The maximum number of submitted batches that are not yet committed. Two keep the disk and the
+/// network busy while the next batch collects all pending commands; more would only make batches
+/// smaller.
 pub(crate) const BATCHES_UNCOMMITTED_MAX: usize = 2;
 
 /// The default limit on commands that are queued, not committed or not applied.
 pub(crate) const PENDING_COMMANDS_MAX: usize = 65_536;
 
-/// The default limit on the bytes of those commands.
+/// The default limit on the total bytes of commands that are queued, not committed or not applied.
 pub(crate) const PENDING_BYTES_MAX: usize = 256 << 20;
 
-/// Largest single command accepted for the log, in bytes (above etcd's 1.5 MiB default request plus
-/// its header, with room for a raised `--max-request-bytes`).
+/// The maximum size of a single command in the log, in bytes. It exceeds etcd's default request
+/// limit of 1.5 MiB plus a header, with a margin for a raised `--max-request-bytes`.
 pub(crate) const COMMAND_BYTES_MAX: usize = 64 << 20;
 
-/// The highest term that a peer may name: no cluster gets there, and all elections that could ever
-/// be held after it still have a term.
+/// The highest term accepted from a peer. No cluster reaches it, and it leaves enough terms for all
+/// later elections.
 pub(crate) const TERM_MAX: u64 = 1 << 62;
 
-/// The highest index that a peer may name, for the same reason.
+/// The highest log index accepted from a peer. No cluster reaches it, and it leaves enough indexes
+/// for all later entries.
 pub(crate) const LOG_INDEX_MAX: u64 = 1 << 62;
 
-/// The limit on remembered peer data directories. A cluster has few, even with replaced members;
-/// strangers on the peer port must not fill the file and memory.
+/// The maximum number of remembered peer data directories. A cluster has few, even with replaced
+/// members; unknown callers on the peer port must not fill the file and memory.
 pub(crate) const KNOWN_PEERS_MAX: usize = 1024;
 
 /// Largest append message sent to a peer, in bytes, unless a single entry is larger.
 pub(crate) const APPEND_BYTES_MAX: usize = 1 << 20;
 
-/// Entries in one append message; bytes are the bound that counts.
+/// The maximum number of entries in one append message. In practice the byte limit applies first.
 pub(crate) const APPEND_ENTRIES_MAX: u64 = 512;
 
-/// Append messages on the way to one peer and not answered yet.
+/// The maximum number of unacknowledged append messages in flight to one peer.
 pub(crate) const APPENDS_IN_FLIGHT_MAX: usize = 64;
 
-/// Bytes of append messages on the way to one peer and not answered yet.
+/// The maximum total bytes of unacknowledged append messages in flight to one peer.
 pub(crate) const APPEND_BYTES_IN_FLIGHT_MAX: usize = 16 << 20;
 
-/// One piece of a snapshot file on the wire, in bytes.
+/// The size of one chunk of a snapshot file on the wire, in bytes.
 pub(crate) const SNAPSHOT_CHUNK_BYTES: usize = 1 << 20;
 
 /// How long a partly received snapshot stays on disk so that a sender can resume it.
 pub(crate) const PARTIAL_SNAPSHOT_KEPT: Duration = Duration::from_secs(600);
 
-/// How long a new attempt to send a snapshot waits for the one before it to give way.
+/// How long a new snapshot transfer waits for the previous transfer to stop.
 pub(crate) const SNAPSHOT_TURN_MAX: Duration = Duration::from_secs(3);
 
-/// Entries handed to the apply thread at once.
+/// The maximum number of entries passed to the apply thread at once.
 pub(crate) const APPLY_ENTRIES_MAX: usize = 64;
 
-/// Bytes of entries handed to the apply thread at once.
+/// The maximum total bytes of entries passed to the apply thread at once.
 pub(crate) const APPLY_BYTES_MAX: usize = 4 << 20;
 
-/// State digests of the newest applied entries a member keeps for comparison with its peers.
+/// The number of recent state digests that a member keeps for comparison with its peers.
 pub(crate) const DIGESTS_KEPT: usize = 4096;
 
-/// Rows one step of physical compaction may visit between two batches.
+/// The maximum number of rows that one step of physical compaction visits between two batches.
 pub(crate) const COMPACT_ROWS_MAX: usize = 512;
 
-/// Most commands of lease revocation moved ahead of the others in one batch.
+/// The maximum number of lease revoke commands that are moved ahead of other commands in one batch.
 pub(crate) const URGENT_COMMANDS_MAX: usize = 1024;
 
-/// A transfer holds writes back for an election timeout while its target catches up, but for at
-/// least this long: with short timers, one slow sync would fail the transfer.
+/// The minimum time for which a leadership transfer pauses writes while its target catches up. The
+/// pause is normally an election timeout, but with short timeouts one slow sync would fail the
+/// transfer.
 pub(crate) const TRANSFER_PAUSE_MIN: Duration = Duration::from_secs(1);
 
 /// How long `shutdown` waits for a peer to take the leadership over.

@@ -1,6 +1,7 @@
-//! What the composition root hands to a member: storage, files, transport, listener and runtime.
+//! The dependencies that are injected into a member at startup: storage, files, transport, listener
+//! and runtime.
 //!
-//! Must not know: which implementation stands behind a part.
+//! Must not know: the concrete implementation of any dependency.
 
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -14,41 +15,43 @@ use crate::peer::Transport;
 /// Where the consensus core runs.
 #[derive(Clone, Debug)]
 pub enum RuntimeChoice {
-    /// On a runtime and threads of its own, apart from those that serve clients, so that no request
-    /// can delay a heartbeat. For production.
+    /// Runs the Raft core on its own runtime and threads, separate from those that serve clients,
+    /// so that no request can delay a heartbeat. Used in production.
     Dedicated,
-    /// On the caller's runtime, without any thread. For simulation and tests on a seeded,
-    /// single-threaded runtime.
+    /// Runs the Raft core on the caller's runtime, without extra threads. Used in simulation and in
+    /// tests on a seeded, single-threaded runtime.
     Caller {
         /// How long a sync of the log takes, on that runtime's clock.
         sync_takes: SyncTime,
     },
 }
 
-/// Hears about every change of the state, in order.
+/// Receives every change to the state machine, in order.
 ///
-/// *Order*: called by the apply task after the store holds the batch and before any proposer is
-/// answered. It must not block.
+/// *Order*: the apply task calls it after the store has applied the batch and before any proposer
+/// gets a response. It must not block.
 pub trait Publisher: Send + Sync {
-    /// A batch was applied; its events follow the previous call's without a gap.
+    /// Reports an applied batch. Its events follow those of the previous call without a gap.
     fn publish(&self, batch: &AppliedBatch);
 
-    /// The whole state was replaced by a snapshot that ends at `revision`.
+    /// Reports that the whole state was replaced by a snapshot at `revision`.
     fn installed(&self, revision: Revision);
 }
 
-/// The parts of one member.
+/// The dependencies needed to start a member.
 #[derive(Clone)]
 pub struct ConsensusParts {
-    /// The generations of this member's state.
+    /// The storage engines that hold this member's state. Installing a snapshot creates a new
+    /// engine generation.
     pub engines: Arc<dyn Engines>,
     /// The files of the log directory.
     pub log_files: Arc<dyn LogFiles>,
-    /// The way to the peers.
+    /// The transport used to call peers.
     pub transport: Arc<dyn Transport>,
     /// Receives each applied change.
     pub publisher: Arc<dyn Publisher>,
-    /// Where checkpoints are made while a snapshot is sent; on the file system of the engines.
+    /// The directory for checkpoints that are sent as snapshots. It must be on the same file system
+    /// as the engines.
     pub snapshot_dir: PathBuf,
     /// Where the consensus core runs.
     pub runtime: RuntimeChoice,

@@ -1,20 +1,21 @@
-//! The clock seam: the only place of the doors that asks for the time.
-//! Invariant: moments never go back; they are meaningless outside the process.
+//! The clock interface, which is the only place where the server's services read the time.
+//! Invariant: monotonic times never decrease and are meaningless outside the process.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant, SystemTime};
 
-/// Time since a fixed start of the process. *Units*: a duration since an unspoken origin.
+/// A monotonic point in time. *Units*: the duration since an arbitrary origin that is fixed for the
+/// process.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Moment(pub Duration);
 
 impl Moment {
-    /// The moment `after` later.
+    /// Returns this time plus `after`.
     pub(crate) fn plus(self, after: Duration) -> Self {
         Moment(self.0.saturating_add(after))
     }
 
-    /// How long until `later`; zero when it has passed.
+    /// Returns the time remaining until `later`, or zero if it has passed.
     pub(crate) fn until(self, later: Moment) -> Duration {
         later.0.saturating_sub(self.0)
     }
@@ -22,28 +23,28 @@ impl Moment {
 
 /// A monotonic clock.
 pub trait Clock: Send + Sync {
-    /// The time now; never earlier than a moment given before.
+    /// Returns the current time, which is never earlier than a previously returned time.
     fn now(&self) -> Moment;
 }
 
-/// The clock of the machine.
+/// The operating system's monotonic clock.
 #[derive(Debug)]
 pub struct SystemClock(Instant);
 
 impl SystemClock {
-    /// A clock that starts now.
+    /// Creates a shared clock whose origin is the current time.
     pub fn shared() -> Arc<dyn Clock> {
         Arc::new(SystemClock(Instant::now()))
     }
 }
 
-/// The date, for what is sent to others or outlives the process: tokens, certificates. Nothing that
-/// members must agree on follows from it.
+/// Returns the wall-clock time, for values that leave or outlive the process, such as tokens and
+/// certificates. Replicated state never depends on it.
 pub(crate) fn date() -> SystemTime {
     SystemTime::now()
 }
 
-/// The date as the time since 1970; zero before.
+/// Returns the wall-clock time since the Unix epoch, or zero if the clock is earlier.
 pub(crate) fn since_1970() -> Duration {
     date().duration_since(SystemTime::UNIX_EPOCH).unwrap_or_default()
 }
@@ -54,17 +55,17 @@ impl Clock for SystemClock {
     }
 }
 
-/// Measures how long something takes.
+/// Measures elapsed time.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Stopwatch(Instant);
 
 impl Stopwatch {
-    /// Begins now.
+    /// Starts the stopwatch.
     pub(crate) fn start() -> Self {
         Stopwatch(Instant::now())
     }
 
-    /// Time since the beginning.
+    /// Returns the time since the stopwatch was started.
     pub(crate) fn elapsed(self) -> Duration {
         self.0.elapsed()
     }

@@ -1,8 +1,9 @@
-//! Whether a cluster can be founded, or joined, with the flags given: etcd's checks and texts.
+//! Checks that the flags allow bootstrapping or joining a cluster, with etcd's checks and error
+//! messages.
 //!
-//! Invariant: it is asked only where no member lives yet. With data in its directory a member knows
-//! its cluster, and these flags may be as old as the unit file they stand in.
-//! Must not know: the data directory, discovery.
+//! Invariant: the check runs only for a member without data. A member with data already knows its
+//! cluster, and the bootstrap flags in its unit file may be outdated. Must not know: the data
+//! directory, discovery.
 
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 use std::time::Duration;
@@ -12,16 +13,15 @@ use tokio::time::{Instant, sleep, timeout_at};
 
 use crate::config::{ClusterMember, ClusterState, ConfigError, Endpoint, ServerConfig};
 
-/// How long names may take to get an address. *Source*: etcd; a name server may start late.
+/// The timeout for resolving host names. *Source*: etcd; the DNS server may start late.
 const RESOLVED_WITHIN: Duration = Duration::from_secs(30);
-/// How long to wait before a name is looked up again. *Source*: etcd.
+/// The delay before a failed DNS lookup is retried. *Source*: etcd.
 const LOOK_UP_AGAIN: Duration = Duration::from_secs(1);
 
-/// Checks the founding members of a configuration. Looks names up where the flags give a name here
-/// and its address there.
+/// Validates the initial cluster of a configuration. Resolves host names, because one flag may give
+/// a name and another its address.
 ///
-/// *Errors*: etcd's texts; nothing has been touched.
-/// *Cancellation*: nothing is left behind.
+/// *Errors*: etcd's messages; nothing has been modified. *Cancellation*: nothing is left behind.
 pub async fn check_founding(config: &ServerConfig) -> Result<(), ConfigError> {
     if let Some(error) = &config.founding_error {
         return Err(error.clone());
@@ -29,7 +29,7 @@ pub async fn check_founding(config: &ServerConfig) -> Result<(), ConfigError> {
     let joins = config.initial_cluster_state == ClusterState::Existing;
     if config.discovery.is_some() {
         let text = "discovery URL should not be set when joining existing initial cluster";
-        // The others are not known yet.
+        // With discovery, the other members are not known yet, so there is nothing more to check.
         return if joins { Err(ConfigError::unusable(text)) } else { Ok(()) };
     }
     let cluster = &config.initial_cluster;
@@ -50,7 +50,8 @@ pub async fn check_founding(config: &ServerConfig) -> Result<(), ConfigError> {
     Err(other_urls(own, &config.advertise_peer_urls))
 }
 
-/// Whether a member's URLs in the initial cluster are those that it advertises.
+/// Returns whether a member's URLs in the initial cluster match its advertised URLs, after
+/// resolving host names.
 async fn leads_to(own: &ClusterMember, advertised: &[Endpoint]) -> bool {
     let read = |urls: &[Endpoint]| PeerUrl::read_all(urls.iter().map(|url| url.text.as_str()));
     let (own, advertised) = (read(&own.peer_urls), read(advertised));
@@ -74,7 +75,8 @@ async fn leads_to(own: &ClusterMember, advertised: &[Endpoint]) -> bool {
     PeerUrl::lead_to_the_same(&own_places, &advertised_places)
 }
 
-/// A URL at each address of its name; itself, when it has no name or the name has no address.
+/// Resolves a URL into one URL per IP address of its host. Returns the URL unchanged if it has no
+/// host name or the name does not resolve.
 async fn places(url: PeerUrl, deadline: Instant) -> Vec<PeerUrl> {
     if url.is_localhost() {
         let own = [IpAddr::from(Ipv4Addr::LOCALHOST), IpAddr::from(Ipv6Addr::LOCALHOST)];
@@ -198,7 +200,8 @@ mod tests {
              --initial-advertise-peer-urls=HTTP://host.INVALID:2380",
             "--initial-cluster=default=http://127.0.0.1:2380 \
              --initial-advertise-peer-urls=http://localhost:2380",
-            // A joining member registers its URLs with the cluster, not here.
+            // A joining member has registered its URLs with the cluster, so they are not compared
+            // with the flags.
             "--initial-cluster=default=http://127.0.0.1:2380,b=http://127.0.0.1:1 \
              --initial-advertise-peer-urls=http://127.0.0.1:9 --initial-cluster-state=existing",
         ];

@@ -1,6 +1,6 @@
 //! Makes text from clients, such as keys and user names, safe for the log.
 
-/// *Units*: bytes of the text that are shown.
+/// The maximum length of client text in a log line. *Units*: bytes.
 const SHOWN_BYTES_MAX: usize = 128;
 
 /// Returns the start of `text` as printable ASCII, so that it cannot forge or flood log lines.

@@ -3,7 +3,7 @@
 //! Invariant: exactly the methods of etcd's services, of gRPC health and reflection; a test holds
 //! this table against the `.proto` files.
 
-/// The shape of a call, in the words of `grpc_type`.
+/// The streaming type of a call, as in the metric label `grpc_type`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub(crate) enum CallType {
     Unary,
@@ -12,7 +12,7 @@ pub(crate) enum CallType {
 }
 
 impl CallType {
-    /// As metrics name it.
+    /// Returns the value of the `grpc_type` metric label.
     pub(crate) const fn label(self) -> &'static str {
         match self {
             CallType::Unary => "unary",
@@ -40,7 +40,7 @@ pub enum Service {
 }
 
 impl Service {
-    /// The full gRPC name.
+    /// Returns the fully qualified gRPC service name.
     pub const fn name(self) -> &'static str {
         match self {
             Service::Kv => "etcdserverpb.KV",
@@ -58,7 +58,7 @@ impl Service {
     }
 }
 
-/// One RPC.
+/// The description of one RPC.
 #[derive(Debug, Clone, Copy)]
 pub struct Method {
     /// The service that has the method.
@@ -69,7 +69,8 @@ pub struct Method {
 }
 
 impl Method {
-    /// Whether a learner serves it. Of ranges, it serves only those that need no other member.
+    /// Returns whether a learner serves this RPC. A learner serves only serializable range
+    /// requests.
     ///
     /// *Source*: etcd.
     pub(crate) fn is_served_by_learners(&self) -> bool {

@@ -1,18 +1,18 @@
-//! The server's randomness: one seed per member, given from outside, and a secure source for
-//! secrets.
+//! The server's sources of randomness: a generator seeded by the caller for each member, and a
+//! secure generator for secrets.
 
 use std::sync::atomic::{AtomicU64, Ordering};
 
-/// Numbers that other members are very unlikely to draw.
+/// A seeded generator of numbers that are very unlikely to collide with those of other members.
 pub(crate) struct Numbers(AtomicU64);
 
 impl Numbers {
-    /// A source whose numbers follow from the seed.
+    /// Creates a generator whose output is determined by the seed.
     pub(crate) fn new(seed: u64) -> Self {
         Numbers(AtomicU64::new(seed))
     }
 
-    /// The next number: 63 bits, spread evenly, not negative.
+    /// Returns the next uniformly distributed, non-negative 63-bit number.
     pub(crate) fn next_positive(&self) -> i64 {
         // SplitMix64: a counter with a fixed odd step, its bits mixed.
         let step = 0x9e37_79b9_7f4a_7c15;
@@ -24,7 +24,8 @@ impl Numbers {
     }
 }
 
-/// A source for secrets, which must not follow from a seed: the system's.
+/// Returns a cryptographically secure generator for secrets, which must not be derivable from the
+/// member's seed.
 pub(crate) fn secrets() -> impl rand::Rng {
     rand::rng()
 }

@@ -1,6 +1,6 @@
 //! The requests that active alarms forbid.
 //!
-//! Must not know: who asks.
+//! Must not know: who sent a request.
 
 use proto::etcdserverpb::request_op::Request as Operation;
 use proto::etcdserverpb::{AlarmType, RequestOp, TxnRequest};
@@ -10,8 +10,8 @@ use proto::status::EtcdError;
 use crate::root::Root;
 
 impl Root {
-    /// Compat: etcd: with a full database what adds is refused, with a corrupt one whatever touches
-    /// data.
+    /// Rejects a request that an active alarm forbids. Compat: as in etcd, NOSPACE rejects requests
+    /// that add data, and CORRUPT rejects all requests that change data.
     pub(crate) fn check_alarms(&self, request: &command::Request) -> Result<(), EtcdError> {
         use command::Request;
         if self.alarms.is_empty() {
@@ -40,7 +40,7 @@ impl Root {
     }
 }
 
-/// Whether either branch, however deep, holds a put.
+/// Returns whether either branch of a transaction contains a put, at any nesting depth.
 fn puts_something(txn: &TxnRequest) -> bool {
     let puts = |operation: &RequestOp| match &operation.request {
         Some(Operation::RequestPut(_)) => true,

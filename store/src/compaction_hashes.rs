@@ -4,42 +4,43 @@ use std::collections::VecDeque;
 
 use crate::types::Revision;
 
-/// *Source*: etcd remembers as many.
+/// The number of compaction hashes to remember. *Source*: etcd remembers the same number.
 const REMEMBERED_MAX: usize = 10;
 
-/// The answer of `HashKV`.
+/// The result of `HashKV`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct HashKv {
-    /// CRC-32C.
+    /// The CRC-32C of the key history.
     pub hash: u32,
     /// The compacted revision; -1 when nothing was ever compacted.
     pub compact_revision: Revision,
-    /// The revision up to which the hash goes.
+    /// The highest revision that the hash covers.
     pub hash_revision: Revision,
 }
 
-/// The hashes of revisions that were compacted at, as they were before.
+/// The hashes at recent compaction revisions, computed as of just before each compaction.
 ///
-/// Compat: etcd answers `HashKV` with them until it restarts.
+/// Compat: etcd serves `HashKV` from these hashes until it restarts.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct CompactionHashes {
     known: VecDeque<HashKv>,
-    /// Revisions that are to be hashed before their rows go, each with the compacted one before.
+    /// Compaction revisions that must be hashed before their rows are removed, each paired with the
+    /// previous compacted revision.
     due: VecDeque<(i64, i64)>,
 }
 
 impl CompactionHashes {
-    /// A store that was compacted at `before` is now compacted at `revision`.
+    /// Queues a hash for a compaction at `revision`. `before` is the previous compacted revision.
     pub(crate) fn compacted(&mut self, revision: i64, before: i64) {
         self.due.push_back((revision, before));
     }
 
-    /// What is to be hashed next.
+    /// Returns the next revision to hash, with its previous compacted revision.
     pub(crate) fn next_due(&self) -> Option<(i64, i64)> {
         self.due.front().copied()
     }
 
-    /// What was due is hashed.
+    /// Stores the hash of the oldest queued revision and removes that revision from the queue.
     pub(crate) fn remember(&mut self, hash: HashKv) {
         self.due.pop_front();
         self.known.push_back(hash);
@@ -48,12 +49,13 @@ impl CompactionHashes {
         }
     }
 
-    /// A remembered hash.
+    /// Returns the remembered hash for `revision`, if any.
     pub(crate) fn known(&self, revision: Revision) -> Option<HashKv> {
         self.known.iter().find(|hash| hash.hash_revision == revision).copied()
     }
 
-    /// The revision that was compacted before this one, while that is not hashed yet.
+    /// Returns the compacted revision that preceded `revision`, if `revision` is still waiting to
+    /// be hashed.
     pub(crate) fn before(&self, revision: Revision) -> Option<i64> {
         self.due.iter().find(|(due, _)| *due == revision.0).map(|(_, before)| *before)
     }

@@ -1,9 +1,10 @@
-//! Whether a transaction's comparisons hold.
+//! Evaluates the comparisons of a transaction.
 //!
-//! Compat: etcd: a key that does not exist has zeros for numbers, but no value: comparing that is
-//! false, whatever the result asked for. Over a range every key must hold; an empty range is like a
-//! missing key. A union that does not fit the target counts as 0 or empty; an unknown target
-//! compares as equal; an unknown result holds.
+//! Compat: the rules are etcd's. A missing key has 0 for all numeric fields, but has no value, so
+//! any comparison of its value is false. Over a range, the comparison must hold for every key, and
+//! an empty range is treated like a missing key. A `target_union` that does not match the target
+//! counts as 0 or empty. An unknown target compares as equal, and an unknown result operator is
+//! always true.
 
 use std::cmp::Ordering;
 use std::ops::ControlFlow;
@@ -98,7 +99,7 @@ fn fits(compare: &Compare, ordering: Ordering) -> bool {
     }
 }
 
-/// The number of the union, if it is the target's.
+/// Returns the number in `target_union` if its variant matches the target, and 0 otherwise.
 fn wanted_number(compare: &Compare) -> i64 {
     match (CompareTarget::try_from(compare.target), &compare.target_union) {
         (Ok(CompareTarget::Version), Some(TargetUnion::Version(number)))

@@ -1,27 +1,28 @@
-//! Counts the operations of this process, for metrics. The counts are not part of the state.
+//! Counts the operations of this process, for metrics. The counts are not part of the replicated
+//! state.
 //!
-//! Compat: etcd counts operations, not keys. Each comparison and each read of previous values is a
-//! range. A transaction is any read or write of several operations, and the comparisons of a
-//! transaction that writes are a read of their own.
+//! Compat: etcd counts operations, not keys. Each comparison and each read of previous values
+//! counts as a range. Any read or write with several operations counts as a transaction, and the
+//! comparisons of a writing transaction count as a separate read.
 
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use proto::etcdserverpb::{DeleteRangeRequest, PutRequest};
 
-/// Numbers of operations.
+/// Counts of store operations, by type.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct OperationCounts {
-    /// Reads of a key or a range.
+    /// The number of reads of a key or a range.
     pub ranges: u64,
-    /// Puts.
+    /// The number of puts.
     pub puts: u64,
-    /// Deletions of a key or a range.
+    /// The number of deletions of a key or a range.
     pub deletes: u64,
-    /// Reads or writes that consisted of several operations.
+    /// The number of reads or writes that consisted of several operations.
     pub txns: u64,
-    /// *Units*: bytes of the keys and values of the puts.
+    /// The total size of the keys and values that were put. *Units*: bytes.
     pub put_bytes: u64,
-    /// Rows that compactions removed.
+    /// The number of rows removed by compaction.
     pub compacted_rows: u64,
 }
 
@@ -44,7 +45,7 @@ impl OperationCounts {
     }
 }
 
-/// The totals since the store was opened.
+/// The total operation counts since the store was opened.
 #[derive(Debug, Default)]
 pub(crate) struct Counters([AtomicU64; 6]);
 

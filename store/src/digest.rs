@@ -1,28 +1,29 @@
-//! The state digest: a rolling 64-bit number over everything that was ever applied.
+//! The state digest: a rolling 64-bit hash of everything that has been applied.
 //!
-//! Invariant: members with equal applied index have equal digests, or their states differ. It
-//! covers each entry's index and term and the logical effects (rows of keys, leases, alarms,
-//! members; the revisions), and never answers, which depend on who waits, nor physical compaction,
-//! which each member does in its own time.
+//! Invariant: members at the same applied index have equal digests unless their states differ. The
+//! digest covers each entry's index and term and its logical effects (the rows of keys, leases,
+//! alarms and members, and the revisions). It excludes responses, which depend on whether a client
+//! is waiting, and physical compaction, which each member runs on its own schedule.
 //!
-//! Each effect is reduced by CRC-32C, which runs at memory speed on values of any size, and the
-//! results are chained by the SplitMix64 finaliser, a bijection whose every output bit depends on
-//! every input bit. Two different effects of equal length meet with probability 2^-32, and once
-//! apart, chains meet with 2^-64. That finds faults; it is no defence against someone who forges.
+//! Each effect is hashed with CRC-32C, which runs at memory speed on values of any size. The
+//! results are chained with the SplitMix64 finaliser, a bijection in which every output bit depends
+//! on every input bit. Two different effects of equal length collide with probability 2^-32, and
+//! chains that have diverged collide with probability 2^-64. This detects faults but does not
+//! protect against deliberate forgery.
 
 use crate::engine::Space;
 use crate::types::{Digest, LogId};
 
-/// Effects that are not rows have numbers above all spaces.
+/// Tags for effects other than row writes. They are greater than any space number.
 const REMOVED: u64 = 0x100;
 const MEMBERSHIP: u64 = 0x200;
 const REVISIONS: u64 = 0x300;
 
-/// The digest of one entry in the making.
+/// The running digest while one entry is being applied.
 pub(crate) struct DigestChain(u64);
 
 impl DigestChain {
-    /// Starts the entry `log_id` on top of what was applied before.
+    /// Starts the digest of entry `log_id` from the digest of all earlier entries.
     pub(crate) fn new(before: Digest, log_id: LogId) -> Self {
         let mut chain = Self(before.0);
         chain.absorb(log_id.index);
@@ -30,25 +31,25 @@ impl DigestChain {
         chain
     }
 
-    /// A row was set.
+    /// Adds a row write to the digest.
     pub(crate) fn put(&mut self, space: Space, key: &[u8], value: &[u8]) {
         self.absorb(space.number() as u64 | (key.len() as u64) << 16 | (value.len() as u64) << 32);
         self.absorb(u64::from(crc32c::crc32c_append(crc32c::crc32c(key), value)));
     }
 
-    /// A row was removed.
+    /// Adds a row deletion to the digest.
     pub(crate) fn delete(&mut self, space: Space, key: &[u8]) {
         self.absorb(space.number() as u64 | REMOVED | (key.len() as u64) << 16);
         self.absorb(u64::from(crc32c::crc32c(key)));
     }
 
-    /// The membership changed.
+    /// Adds a membership change to the digest.
     pub(crate) fn membership(&mut self, bytes: &[u8]) {
         self.absorb(MEMBERSHIP | (bytes.len() as u64) << 16);
         self.absorb(u64::from(crc32c::crc32c(bytes)));
     }
 
-    /// The entry is over, with these revisions and versions.
+    /// Adds the entry's final revisions and versions, and returns the digest.
     pub(crate) fn finish(mut self, numbers: &[u64]) -> Digest {
         self.absorb(REVISIONS | (numbers.len() as u64) << 16);
         for number in numbers {
@@ -58,12 +59,12 @@ impl DigestChain {
     }
 
     fn absorb(&mut self, number: u64) {
-        // The odd constant keeps a chain of zeros from standing still.
+        // Adding the odd constant ensures that a run of zeros still changes the digest.
         self.0 = finalise((self.0 ^ number).wrapping_add(0x9e37_79b9_7f4a_7c15));
     }
 }
 
-/// SplitMix64's finaliser (Steele, Lea, Flood 2014).
+/// Applies the SplitMix64 finaliser (Steele, Lea, Flood 2014).
 fn finalise(mut number: u64) -> u64 {
     number = (number ^ (number >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
     number = (number ^ (number >> 27)).wrapping_mul(0x94d0_49bb_1331_11eb);

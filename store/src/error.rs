@@ -1,39 +1,40 @@
 //! The store's errors, grouped by who can handle them.
 //!
-//! A [`StorageError`] is about this member's disk and stops the member.
+//! A [`StorageError`] concerns this member's disk and stops the member.
 
 use std::path::PathBuf;
 
 use thiserror::Error;
 
-/// This member's storage failed. Never part of a replicated answer; the member stops.
+/// A failure of this member's storage. It is never part of a replicated response, and it stops the
+/// member.
 #[derive(Debug, Error)]
 pub enum StorageError {
-    /// The operating system refused a file operation.
+    /// A file operation failed.
     #[error("{path}: {action}: {source}", path = path.display())]
     File {
-        /// What was tried, as an infinitive ("open", "sync").
+        /// The attempted operation, as a verb ("open", "sync").
         action: &'static str,
         /// The file or directory.
         path: PathBuf,
-        /// The system's reason.
+        /// The underlying I/O error.
         source: std::io::Error,
     },
-    /// The engine refused an operation, in its own words.
+    /// The engine failed an operation. Contains the engine's error message.
     #[error("storage engine: {0}")]
     Engine(String),
-    /// Stored bytes are not what was written. The member must be replaced, or restored if it is
-    /// alone.
+    /// Stored data is corrupt. The member must be replaced, or restored from a backup if it is the
+    /// only member.
     #[error("damaged storage: {0}")]
     Damaged(String),
-    /// A received checkpoint is incomplete or differs from its announcement; a new transfer may
-    /// help.
+    /// A received checkpoint is incomplete or does not match its file list. Retrying the transfer
+    /// may help.
     #[error("received checkpoint refused: {0}")]
     Received(String),
     /// The log or the stored state needs a newer release than this one.
     #[error("unsupported: {0}")]
     Unsupported(String),
-    /// A fault that a test asked for.
+    /// A fault injected by a test.
     #[error("injected fault: {0}")]
     Injected(&'static str),
 }

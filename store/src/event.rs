@@ -8,23 +8,24 @@ use bytes::Bytes;
 
 use crate::types::{LeaseId, Revision};
 
-/// What happened to a key.
+/// The type of change to a key.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum EventKind {
-    /// It was created or overwritten.
+    /// The key was created or overwritten.
     Put,
-    /// It was deleted, by a request or with its lease.
+    /// The key was deleted, by a request or because its lease was revoked.
     Delete,
 }
 
-/// One change of one key.
+/// A single change to a key.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Event {
-    /// What happened.
+    /// Whether the change is a put or a deletion.
     pub kind: EventKind,
     /// The key. Shares memory with `kv`.
     pub key: Bytes,
-    /// The encoded `mvccpb.KeyValue`: the whole of it for a put, key and mod revision for a delete.
+    /// The encoded `mvccpb.KeyValue`. It is complete for a put, and has only the key and mod
+    /// revision for a deletion.
     pub kv: Bytes,
     /// Whether a put created the key (after its last deletion). False for deletes.
     pub created: bool,
@@ -35,18 +36,18 @@ pub struct Event {
 /// All changes of one revision.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct RevisionEvents {
-    /// The main revision they share.
+    /// The main revision of all the changes.
     pub revision: Revision,
     /// The changes, in order; never empty.
     pub events: Arc<[Event]>,
 }
 
-/// How much history to read in one go.
+/// Limits on how much history a single read returns.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct EventLimits {
-    /// At most this many revisions; at least one is read.
+    /// The maximum number of revisions to read. At least one revision is always read.
     pub revisions_max: usize,
-    /// *Units*: bytes of `kv`. Reading stops after the revision that reaches it, so one large
-    /// revision is whole.
+    /// The size limit for the `kv` fields. Reading stops after the revision that reaches the limit,
+    /// so a revision is never split. *Units*: bytes.
     pub bytes_max: usize,
 }

@@ -1,10 +1,11 @@
-//! Many rows at once: those that lie together are read in one go, the others one by one.
+//! Fetches many rows at once. Rows that are close together are read with one scan (a run), and the
+//! rest by point lookups.
 //!
-//! A list names its rows in the order of keys, the engine keeps them in the order of changes. Keys
-//! that were written together lie together, and so do all rows of a list of everything.
+//! A list request needs rows in key order, but the engine stores them in revision order. Keys that
+//! were written at about the same time are adjacent, and so are the rows of a list of all keys.
 //!
-//! Invariant: a run reads at most [`PASSED_MAX`] rows for each that it finds, whatever a
-//! transaction wrote between them.
+//! Invariant: a run reads at most [`PASSED_MAX`] unwanted rows for each wanted row, however many
+//! rows a transaction wrote between them.
 
 use std::ops::ControlFlow;
 
@@ -16,31 +17,34 @@ use crate::format::layout::put_name;
 use crate::limits::FETCH_ROWS_MAX;
 use crate::types::RowRevision;
 
-/// Rows with no more revisions than this between them belong to one run.
+/// The largest revision gap between two consecutive rows of the same run.
 const GAP_MAX: i64 = 4;
-/// A run of fewer rows is not worth an iterator.
+/// The minimum number of rows in a run that justifies creating an iterator.
 const RUN_ROWS_MIN: usize = 8;
-/// Rows that a run may pass over for each that it finds.
+/// The number of unwanted rows that a run may skip for each wanted row that it finds.
 const PASSED_MAX: usize = 4;
 
-/// Rows that are worth a thread of their own.
+/// The minimum number of rows that justifies a separate thread.
 const SHARE_ROWS_MIN: usize = 16 << 10;
-/// Threads that read for one answer; other answers are read at the same time.
+/// The maximum number of threads that read for one request. It is low because other requests read
+/// concurrently.
 const READERS_MAX: usize = 2;
 
-/// *Units*: bytes; rows of a run share buffers of this size.
+/// The size of the buffers that the rows of a run share. *Units*: bytes.
 const BUFFER_BYTES: usize = 64 << 10;
 
-/// A row that is wanted, and its place in the answer.
+/// A row to fetch, and its index in the result.
 type WantedRow = (RowRevision, usize);
 
-/// The encoded `KeyValue`s of these puts, in their order; `None` where there is no such row.
+/// Returns the encoded `KeyValue` of each put in `wanted`, in the same order, or `None` for a
+/// missing row.
 pub(crate) fn rows(
     engine: &dyn Engine,
     wanted: &[RowRevision],
 ) -> Result<Vec<Option<Bytes>>, StorageError> {
     let mut places: Vec<WantedRow> = wanted.iter().copied().zip(0..).collect();
-    // Keys that a client wrote one after the other are sorted already, so there are some long runs.
+    // Keys that a client wrote in sequence are already in revision order, so the input often has
+    // long sorted runs.
     places.sort();
     let readers = (places.len() / SHARE_ROWS_MIN).clamp(1, READERS_MAX);
     let shares: Vec<_> = places.chunks(places.len().div_ceil(readers).max(1)).collect();
@@ -53,7 +57,7 @@ pub(crate) fn rows(
     Ok(found)
 }
 
-/// Reads all shares, at the same time if the engine has threads for it.
+/// Reads all shares of the rows, in parallel if the engine has reader threads.
 fn read_shares(
     engine: &dyn Engine,
     shares: &[&[WantedRow]],
@@ -72,7 +76,7 @@ fn read_shares(
     shares.iter().zip(read).map(rest).collect()
 }
 
-/// The rows of places that are sorted by revision, in their order.
+/// Reads the rows for `places`, which must be sorted by revision, and returns them in that order.
 fn read_share(
     engine: &dyn Engine,
     places: &[WantedRow],
@@ -101,20 +105,21 @@ fn lie_together(one: RowRevision, next: RowRevision) -> bool {
     next.main.0 - one.main.0 <= GAP_MAX
 }
 
-/// Fills in the rows of a run, as far as it is dense.
+/// Reads the rows of a run with one scan, and stops early if too many unwanted rows lie between
+/// them.
 fn read_run(
     engine: &dyn Engine,
     run: &[WantedRow],
     found: &mut [Option<Bytes>],
 ) -> Result<(), StorageError> {
     let (Some((first, _)), Some((last, _))) = (run.first(), run.last()) else { return Ok(()) };
-    // The smallest name above the last one's.
+    // The exclusive end of the scan is the smallest name after the last row's name.
     let to = [&put_name(*last)[..], &[0]].concat();
     let mut rest = run.iter().zip(found).peekable();
     let mut may_pass = PASSED_MAX;
     let mut buffer = BytesMut::new();
     let visit = &mut |name: &[u8], row: &[u8]| {
-        // A row that is gone is passed by.
+        // Skip wanted rows that do not exist in the engine.
         while rest.next_if(|((at, _), _)| put_name(*at)[..] < *name).is_some() {}
         match rest.next_if(|((at, _), _)| put_name(*at)[..] == *name) {
             Some((_, found)) => {
@@ -147,7 +152,7 @@ mod tests {
     use super::*;
     use crate::engine::{Memory, WriteBatch};
 
-    /// Puts at revisions 1 to 1000, each tenth with 100 changes.
+    /// Returns an engine with puts at revisions 1 to 1000. Every tenth revision has 100 changes.
     fn engine() -> Memory {
         let engine = Memory::default();
         let mut batch = WriteBatch::default();

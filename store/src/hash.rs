@@ -30,15 +30,16 @@ use crate::types::{Revision, RowRevision};
 /// etcd's name of its key-value bucket.
 const BUCKET: &[u8] = b"key";
 
-/// Hashes the history up to `revision`, which lies inside of it, for a store that is compacted at
-/// `compacted`.
+/// Hashes the history up to `revision`, which must be within the history, as if the store were
+/// compacted at `compacted`.
 pub(crate) fn hash_kv(root: &Root, revision: i64, compacted: i64) -> Result<HashKv, StorageError> {
     let mut hashing = IncrementalHash::new(root, revision, compacted);
     hashing.step(root, usize::MAX)?;
     Ok(hashing.hash())
 }
 
-/// Compat: etcd takes a negative revision as it is, and nothing lies up to there.
+/// Returns the hash of an empty history. Compat: etcd accepts a negative revision, and no changes
+/// lie at or below it.
 pub(crate) fn hash_of_nothing(root: &Root, revision: Revision) -> HashKv {
     HashKv {
         hash: crc32c::crc32c(BUCKET),
@@ -47,13 +48,13 @@ pub(crate) fn hash_of_nothing(root: &Root, revision: Revision) -> HashKv {
     }
 }
 
-/// A hash that is made in steps, while nothing up to its revision is removed.
+/// A `HashKV` computed in bounded steps. No row up to its revision may be removed in the meantime.
 pub(crate) struct IncrementalHash {
     crc: u32,
     revision: i64,
     compacted: i64,
     keeps_nothing: bool,
-    /// The name of the next row.
+    /// The name of the next row to hash.
     next: Vec<u8>,
 }
 
@@ -63,12 +64,12 @@ impl IncrementalHash {
         Self { crc: crc32c::crc32c(BUCKET), revision, compacted, keeps_nothing, next: Vec::new() }
     }
 
-    /// The revision that is hashed.
+    /// Returns the revision being hashed.
     pub(crate) fn revision(&self) -> i64 {
         self.revision
     }
 
-    /// Reads on, at most `rows_max` rows; whether all are read.
+    /// Hashes at most `rows_max` more rows, and returns whether all rows have been hashed.
     pub(crate) fn step(&mut self, root: &Root, rows_max: usize) -> Result<bool, StorageError> {
         let (from, end) = (self.next.clone(), first_name(self.revision.saturating_add(1)));
         let (mut rows, mut bytes) = (0, 0);
@@ -93,7 +94,7 @@ impl IncrementalHash {
         read
     }
 
-    /// The hash of what was read.
+    /// Returns the hash of the rows read so far.
     pub(crate) fn hash(&self) -> HashKv {
         HashKv {
             hash: self.crc,
@@ -114,7 +115,7 @@ impl IncrementalHash {
         Ok(())
     }
 
-    /// Whether a change is its key's newest at the hashed revision, and a put.
+    /// Returns whether a change is a put and is its key's newest change at the hashed revision.
     fn is_kept(&self, root: &Root, at: RowRevision, row: &[u8]) -> Result<bool, StorageError> {
         let key = key_value::read(row)?.key;
         let state = root.index.get(key, At::Revision(Revision(self.revision)));
@@ -122,7 +123,7 @@ impl IncrementalHash {
     }
 }
 
-/// Bytes of rows that one step reads, beside its last row.
+/// The maximum number of row bytes that one hashing step reads, not counting its last row.
 const STEP_BYTES_MAX: usize = 1 << 20;
 
 fn is_empty_at(root: &Root, revision: i64) -> bool {

@@ -1,10 +1,10 @@
-//! A state from outside, written into an empty engine: the counterpart of an export.
+//! Imports external state into an empty engine. This is the counterpart of an export.
 //!
-//! Invariants: what is imported passes the checks that a store makes when it opens, or nothing can
-//! be opened: the row that says where the state stands is written last. The digest covers all that
-//! was imported, so that members made from different files are found out.
+//! Invariants: the imported state must pass the checks that a store runs on open, or it cannot be
+//! opened; the state row is written last. The digest covers all imported data, so members restored
+//! from different files are detected.
 //!
-//! Must not know: files, nor whose format the rows come from.
+//! Must not know: files, or the format that the rows come from.
 
 use std::sync::Arc;
 
@@ -26,23 +26,25 @@ use crate::root::Root;
 use crate::store::{Store, StoreOptions};
 use crate::types::{Digest, LogId, MemberId, Revision};
 
-/// *Units*: bytes of rows written at a time.
+/// The amount of row data written per engine batch. *Units*: bytes.
 const BATCH_BYTES: usize = 4 << 20;
 
-/// Where an imported history stands.
+/// The compaction and authentication state of an imported history.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct ImportedHead {
-    /// The revision that reads below are refused at, if it was ever compacted.
+    /// The compacted revision, below which reads are rejected, or `None` if the history was never
+    /// compacted.
     pub compacted: Option<Revision>,
-    /// The compacted revision whose superseded rows are gone, if any.
+    /// The revision of the last finished physical compaction, if any.
     pub finished: Option<Revision>,
-    /// Whether calls must come from a user.
+    /// Whether authentication is enabled.
     pub auth_enabled: bool,
-    /// The revision of users and roles; 0: as in a fresh store.
+    /// The auth revision. 0 selects the initial revision of a new store.
     pub auth_revision: u64,
 }
 
-/// See the module's page. Dropped unfinished, it leaves an engine that nothing opens.
+/// An import in progress. If it is dropped unfinished, the engine is left incomplete and must not
+/// be opened.
 pub struct Import {
     engine: Arc<dyn Engine>,
     root: Root,
@@ -52,10 +54,10 @@ pub struct Import {
 }
 
 impl Import {
-    /// Begins an import into an engine without rows, for a log whose entries up to `applied` are
-    /// given up, with the membership that they brought.
+    /// Starts an import into an empty engine. The log entries up to `applied` count as already
+    /// applied, and `membership` is the membership that resulted from them.
     ///
-    /// *Errors*: the engine holds something.
+    /// *Errors*: the engine already contains state.
     pub fn new(
         engine: Arc<dyn Engine>,
         applied: LogId,
@@ -75,10 +77,10 @@ impl Import {
         Ok(import)
     }
 
-    /// Takes over a change, by its name, in the order of names.
+    /// Imports one change, given as its row name and value. Changes must be added in name order.
     ///
-    /// *Errors*: `Damaged` if the name is invalid, or the value is not in the encoding of etcd and
-    /// this store.
+    /// *Errors*: `Damaged` if the name is invalid, or the value is not in the encoding that etcd
+    /// and this store use.
     pub fn change(&mut self, name: &[u8], value: &[u8]) -> Result<(), StorageError> {
         let (at, tombstone) = read_name(name)?;
         let kv = key_value::read(value)?;
@@ -86,7 +88,8 @@ impl Import {
         if kv.encode().0 != value {
             return damaged("is not in the canonical form");
         }
-        // A mark without a key only holds a place: etcd's restore raises the revision by one.
+        // A row with an empty value is a placeholder that etcd's restore writes to raise the
+        // revision.
         if !tombstone && !value.is_empty() && kv.mod_revision != at.main.0 {
             return damaged("holds a different revision");
         }
@@ -97,41 +100,41 @@ impl Import {
         self.put(Space::KeyValues, name, Bytes::copy_from_slice(value))
     }
 
-    /// Takes over a lease.
+    /// Imports a lease.
     pub fn lease(&mut self, lease: LeaseInfo) -> Result<(), StorageError> {
         let LeaseInfo { id, granted_ttl_s, remaining_ttl_s } = lease;
         let record = LeaseRecord { granted_ttl_s, remaining_ttl_s };
         self.put(Space::Leases, &lease_name(id), codec::encode(&record))
     }
 
-    /// Takes over an active alarm.
+    /// Imports an active alarm.
     pub fn alarm(&mut self, alarm: &AlarmMember) -> Result<(), StorageError> {
         let name = alarm_name(MemberId(alarm.member_id), alarm.alarm);
         self.put(Space::Alarms, &name, Bytes::new())
     }
 
-    /// Takes over a user, with the hash of its password.
+    /// Imports a user, including its password hash.
     pub fn user(&mut self, user: &User) -> Result<(), StorageError> {
         check_name("a user", &user.name)?;
         self.put(Space::Auth, &user_name(&user.name), user.encode_to_vec().into())
     }
 
-    /// Takes over a role.
+    /// Imports a role.
     pub fn role(&mut self, role: &Role) -> Result<(), StorageError> {
         check_name("a role", &role.name)?;
         self.put(Space::Auth, &role_name(&role.name), role.encode_to_vec().into())
     }
 
-    /// Writes where the state stands, makes all of it durable, and opens it once to check it.
+    /// Writes the state row, flushes the engine, and opens the store to validate the import.
     ///
-    /// *Errors*: rows that contradict each other or the head.
+    /// *Errors*: the rows contradict each other or `head`.
     pub fn finish(mut self, head: ImportedHead) -> Result<Store, StorageError> {
         let compacted = head.compacted.max(head.finished);
         if let Some(compacted) = compacted {
             self.root.compacted = compacted.0;
         }
-        // Compat: etcd's current revision is that of the newest row, or the compacted one when a
-        // compaction took the newest rows.
+        // Compat: etcd's current revision is the revision of the newest row, or the compacted
+        // revision if a compaction removed the newest rows.
         self.root.revision = self.root.revision.max(self.newest).max(self.root.compacted);
         self.root.auth.enabled = head.auth_enabled;
         self.root.auth.revision = self.root.auth.revision.max(head.auth_revision);

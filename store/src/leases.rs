@@ -1,9 +1,9 @@
-//! Leases and the keys that hang on them.
+//! Leases and the keys attached to them.
 //!
-//! Invariants: a key is attached to at most one lease, and only while it lives with that lease's id
-//! in its `KeyValue`; both directions agree. Persistent maps: a clone is cheap and never changes,
-//! so that a reader sees the attachments of its own moment. No clock here: what time is left is the
-//! leader's business.
+//! Invariants: a key is attached to at most one lease, and only while it is live and its `KeyValue`
+//! has that lease's ID. The lease-to-keys and key-to-lease maps agree. The maps are persistent, so
+//! a clone is cheap and never changes, and a reader sees a consistent set of attachments. This
+//! module reads no clock: the leader tracks the remaining time.
 
 use bytes::Bytes;
 use rpds::{RedBlackTreeMapSync, RedBlackTreeSetSync};
@@ -11,15 +11,15 @@ use rpds::{RedBlackTreeMapSync, RedBlackTreeSetSync};
 use crate::format::records::LeaseRecord;
 use crate::types::LeaseId;
 
-/// A lease as readers see it.
+/// The ID and TTLs of a lease, as returned to readers.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct LeaseInfo {
-    /// Its id.
+    /// The lease ID.
     pub id: LeaseId,
-    /// *Units*: seconds, as granted.
+    /// The granted TTL. *Units*: seconds.
     pub granted_ttl_s: i64,
-    /// *Units*: seconds left at the last checkpoint; 0: none since the last renewal, the full time
-    /// counts.
+    /// The remaining TTL at the last checkpoint. 0 means that there was no checkpoint since the
+    /// last renewal, so the full TTL applies. *Units*: seconds.
     pub remaining_ttl_s: i64,
 }
 
@@ -29,7 +29,7 @@ struct LeaseEntry {
     keys: RedBlackTreeSetSync<Bytes>,
 }
 
-/// All leases at one moment.
+/// A point-in-time view of all leases.
 #[derive(Clone)]
 pub(crate) struct Leases {
     by_id: RedBlackTreeMapSync<LeaseId, LeaseEntry>,
@@ -55,22 +55,22 @@ impl Leases {
         self.by_id.get(&id).map(|lease| info(id, lease))
     }
 
-    /// Every lease, by rising id.
+    /// Returns all leases, sorted by ID.
     pub(crate) fn all(&self) -> Vec<LeaseInfo> {
         self.by_id.iter().map(|(id, lease)| info(*id, lease)).collect()
     }
 
-    /// The keys of a lease, sorted; empty when there is no such lease.
+    /// Returns the sorted keys of a lease, or an empty list if the lease does not exist.
     pub(crate) fn keys(&self, id: LeaseId) -> Vec<Bytes> {
         self.by_id.get(&id).map_or_else(Vec::new, |lease| lease.keys.iter().cloned().collect())
     }
 
-    /// Every key that is attached to a lease, sorted.
+    /// Returns all keys that are attached to any lease, sorted.
     pub(crate) fn attached_keys(&self) -> impl Iterator<Item = &Bytes> {
         self.by_key.keys()
     }
 
-    /// The lease of a key; 0 when it has none.
+    /// Returns the lease that a key is attached to, or 0 if it has none.
     pub(crate) fn of_key(&self, key: &[u8]) -> LeaseId {
         if self.by_key.is_empty() {
             return LeaseId(0);
@@ -78,7 +78,7 @@ impl Leases {
         self.by_key.get(key).copied().unwrap_or_default()
     }
 
-    /// Adds a lease without keys, or changes the times of one that is there.
+    /// Adds a lease without keys, or updates the TTLs of an existing lease.
     pub(crate) fn set(&mut self, id: LeaseId, record: LeaseRecord) {
         match self.by_id.get_mut(&id) {
             Some(lease) => lease.record = record,
@@ -97,7 +97,8 @@ impl Leases {
         }
     }
 
-    /// Moves a key to a lease, away from another; 0 only detaches it. The lease must exist.
+    /// Attaches a key to a lease, detaching it from its previous lease. ID 0 only detaches the key;
+    /// any other lease must exist.
     pub(crate) fn attach(&mut self, key: &[u8], id: LeaseId) {
         let before = self.of_key(key);
         if before == id {
@@ -108,7 +109,7 @@ impl Leases {
         }
         if id != LeaseId(0) {
             let lease = self.by_id.get_mut(&id).expect("callers check that the lease exists");
-            // A copy of its own: a slice of the request would keep the whole request alive.
+            // Copy the key, because a slice of the request would keep the whole request in memory.
             let key = Bytes::copy_from_slice(key);
             lease.keys.insert_mut(key.clone());
             self.by_key.insert_mut(key, id);

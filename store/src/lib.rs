@@ -1,13 +1,14 @@
-//! The deterministic state: applies one batch at one log id and answers reads at a revision.
+//! The deterministic state machine: applies one batch per log entry and serves reads at a revision.
 //!
-//! - [`Store`] is the single writer: entries in, outcomes and events out, one engine batch per
-//!   entry.
-//! - [`Reader`] answers from the last published state, at any revision that is kept.
-//! - [`auth`] says who may do what.
-//! - [`validate`] says what a door refuses before it proposes.
-//! - [`engine`] is what it asks of a disk; [`index`] is what it keeps in memory.
+//! - [`Store`] is the single writer. It takes entries, returns outcomes and events, and writes one
+//!   engine batch per entry.
+//! - [`Reader`] serves reads from the last published state, at any retained revision.
+//! - [`auth`] decides which user may make which call.
+//! - [`validate`] holds the checks that the gRPC services run before they propose a request.
+//! - [`engine`] is the interface to disk storage, and [`index`] is the in-memory key index.
 //!
-//! It must not know clocks, randomness, sockets, tokio or the Raft log's files.
+//!
+//! This crate must not know clocks, randomness, sockets, tokio or the Raft log's files.
 
 pub mod auth;
 pub mod engine;

@@ -1,38 +1,44 @@
-//! Every bound of this room, in one place.
+//! The limits of this crate, in one place.
 
 use crate::engine::Space;
 
-/// The state machine this code runs. A batch or a command that asks for a higher one stops the
-/// member. Raised by whatever makes a command or a membership come to another state than the last
-/// release made of it. Version 2: a membership may hold voters that have no vote yet.
+/// The state machine version that this release implements. A batch or command that requires a
+/// higher version stops the member. Raise it whenever a command or membership entry produces a
+/// different state than in the previous release. Version 2: a membership may contain voters that
+/// have no vote yet.
 pub const STATE_MACHINE_VERSION: u32 = 2;
 
-/// The version that every store begins with, also in later releases: a member that is sent the log
-/// from its first entry on must come to the same state as those that were there.
+/// The state machine version that every new store starts with, including in later releases. A
+/// member that replays the log from its first entry must reach the same state as the original
+/// members.
 pub(crate) const FIRST_STATE_MACHINE_VERSION: u32 = 1;
 
-/// The most a lease may live. *Units*: seconds. Source: etcd's `MaxLeaseTTL`.
+/// The maximum TTL of a lease. *Units*: seconds. Source: etcd's `MaxLeaseTTL`.
 pub const LEASE_TTL_MAX_S: i64 = 9_000_000_000;
 
-/// How deep transactions may nest. etcd has no such bound, but a log entry wraps the request in a
-/// few more messages, and a decoder that meets more than a hundred levels refuses it all.
+/// The maximum nesting depth of transactions. etcd has no such limit, but a log entry wraps the
+/// request in a few more messages, and the decoder rejects the whole entry if it is more than 100
+/// levels deep.
 pub const TXN_DEPTH_MAX: usize = 32;
 
-/// Levels of messages that prost decodes before it refuses.
+/// The maximum message nesting depth that prost decodes.
 const DECODE_DEPTH_MAX: usize = 100;
 
-/// Levels around a request: log entry, batch, command, and the peers' envelope.
+/// The maximum number of message levels around a request: the log entry, batch, command and peer
+/// envelope.
 const ENVELOPE_DEPTH_MAX: usize = 8;
 
 const _: () = assert!(TXN_DEPTH_MAX * 2 + ENVELOPE_DEPTH_MAX < DECODE_DEPTH_MAX);
 
-/// Rows fetched from the engine in one call.
+/// The maximum number of rows fetched from the engine in one call.
 pub(crate) const FETCH_ROWS_MAX: usize = 1024;
 
-/// How often a read is tried again on a newer state, when rows were compacted away under it.
+/// The maximum number of attempts for a read that is retried because a concurrent compaction
+/// removed its rows.
 pub(crate) const READ_ATTEMPTS_MAX: usize = 16;
 
-/// A stored row of state may decode to at most this. *Units*: bytes. Membership is the largest.
+/// The maximum decoded size of a stored state record. The membership is the largest record.
+/// *Units*: bytes.
 pub(crate) const RECORD_BYTES_MAX: usize = 16 * 1024 * 1024;
 
 const _: () = assert!(Space::ALL.len() <= u8::MAX as usize);

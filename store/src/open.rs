@@ -1,7 +1,9 @@
-//! From an engine's rows to a root: the index and the attachments are rebuilt by one ordered scan.
+//! Builds a root from an engine's rows. One ordered scan rebuilds the key index and the lease
+//! attachments.
 //!
-//! Invariant checked here: no change is above the stored revision, names and values agree, and
-//! leases that values speak of exist. A store that breaks one is damaged and does not open.
+//! Invariants checked here: no change is above the stored revision, row names agree with their
+//! values, and every lease that a live key refers to exists. A store that violates any of these is
+//! corrupt and fails to open.
 
 use std::ops::ControlFlow;
 use std::sync::Arc;
@@ -26,7 +28,7 @@ use crate::root::{AppliedState, Root, StoredMembership};
 use crate::sizes::row_bytes;
 use crate::types::{Digest, LeaseId, LogId, MemberId, Revision, RowRevision};
 
-/// Reads everything an engine holds.
+/// Loads the whole state from an engine.
 pub(crate) fn open(engine: Arc<dyn Engine>) -> Result<Root, StorageError> {
     let mut root = Root::empty(engine.clone());
     if let Some(record) = record::<StateRecord>(&*engine, STATE_NAME)? {
@@ -76,13 +78,14 @@ pub(crate) fn open(engine: Arc<dyn Engine>) -> Result<Root, StorageError> {
     Ok(root)
 }
 
-/// The last applied position that a crash now would leave.
+/// Returns the last applied position that would survive a crash at this moment.
 pub(crate) fn durable_applied(engine: &dyn Engine) -> Result<Option<LogId>, StorageError> {
     let Some(row) = engine.persisted(Space::Meta, STATE_NAME)? else { return Ok(None) };
     Ok(codec::decode::<StateRecord>("state", &row)?.applied())
 }
 
-/// How far a checkpoint is applied: what a member that installs it will find.
+/// Returns the applied state of a checkpoint, as a member that installs the checkpoint would see
+/// it.
 pub(crate) fn applied_in(checkpoint: &dyn Checkpoint) -> Result<AppliedState, StorageError> {
     let mut applied = AppliedState::default();
     if let Some(row) = checkpoint.get(Space::Meta, STATE_NAME)? {
@@ -110,10 +113,10 @@ fn record<T: DeserializeOwned>(
     engine.get(Space::Meta, name)?.map(|row| codec::decode(&what, &row)).transpose()
 }
 
-/// Takes a row, or refuses it.
+/// A callback that processes a row or returns an error.
 type VisitRow<'a> = &'a mut dyn FnMut(&[u8], &[u8]) -> Result<(), StorageError>;
 
-/// Visits all rows of a space in order, until one is refused.
+/// Visits all rows of a space in order, stopping at the first error.
 fn each_row(engine: &dyn Engine, space: Space, visit: VisitRow<'_>) -> Result<(), StorageError> {
     let mut result = Ok(());
     engine.scan(space, &[], None, Direction::Ascending, &mut |name, row| {
@@ -136,14 +139,15 @@ fn read_users(root: &mut Root) -> Result<(), StorageError> {
     })
 }
 
-/// Rebuilds the index, then attaches the keys whose newest value names a lease.
+/// Rebuilds the index, then attaches each key to the lease in its newest value.
 fn read_history(root: &mut Root) -> Result<(), StorageError> {
     let engine = root.engine.clone();
     let mut leased: Vec<(RowRevision, Bytes, LeaseId)> = Vec::new();
     each_row(&*engine, Space::KeyValues, &mut |name, row| {
         let (at, tombstone) = read_name(name)?;
         let kv = key_value::read(row)?;
-        // Compat: a restore that raised the revision leaves an empty row at it.
+        // Compat: a restore that raised the revision leaves an empty placeholder row at that
+        // revision.
         let speaks = !tombstone && !row.is_empty();
         if at.main.0 > root.revision || (speaks && kv.mod_revision != at.main.0) {
             return Err(StorageError::Damaged(format!(

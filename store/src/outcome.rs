@@ -1,6 +1,7 @@
-//! The results of applying an entry: replicated data, the same on every member.
+//! The results of applying an entry. They are replicated data, identical on every member.
 //!
-//! It must not know status codes of any transport: a door maps [`ApplyError`] to its own.
+//! This module must not know the status codes of any transport: each API layer maps [`ApplyError`]
+//! to its own codes.
 
 use proto::status::EtcdError;
 use proto::{etcdserverpb, spliced};
@@ -9,17 +10,18 @@ use thiserror::Error;
 use crate::event::RevisionEvents;
 use crate::types::{Digest, LeaseId, Revision};
 
-/// Who builds the answers of ranges and previous values: only the member that proposed the entry
-/// needs them. State and digest do not depend on it.
+/// Whether to build range results and previous values, which only the member that proposed the
+/// entry needs. The state and digest do not depend on the mode.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum AnswerMode {
-    /// Build everything.
+    /// Builds the complete response.
     Materialise,
-    /// Leave out what costs reads: ranges inside transactions, and previous values.
+    /// Omits the parts that require reads: ranges inside transactions, and previous values.
     Skip,
 }
 
-/// A command that was refused. Part of the replicated result: every member comes to the same one.
+/// The error of a rejected command. It is part of the replicated result, so every member computes
+/// the same error.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Error)]
 #[error("{}", .0.message())]
 pub struct ApplyError(pub EtcdError);
@@ -30,59 +32,60 @@ impl From<EtcdError> for ApplyError {
     }
 }
 
-/// What a command answers. Headers inside carry a revision only; the door fills in the rest.
+/// The response to a command. Its headers contain only the revision; the gRPC service fills in the
+/// other fields.
 #[derive(Clone, Debug, PartialEq)]
 pub enum Response {
-    /// A put was made.
+    /// A key was written.
     Put(spliced::PutResponse),
-    /// Keys were deleted, maybe none.
+    /// Zero or more keys were deleted.
     DeleteRange(spliced::DeleteRangeResponse),
-    /// A transaction took one of its branches.
+    /// A transaction ran one of its branches.
     Txn(spliced::TxnResponse),
-    /// The history is compacted, logically; rows go later.
+    /// The history was compacted logically. The rows are removed later.
     Compaction,
-    /// A lease exists.
+    /// A lease was granted.
     LeaseGrant {
-        /// Its id.
+        /// The lease ID.
         id: LeaseId,
-        /// *Units*: seconds.
+        /// The granted TTL. *Units*: seconds.
         ttl: i64,
     },
-    /// A lease and its keys are gone.
+    /// A lease was revoked and its keys were deleted.
     LeaseRevoke,
-    /// Remaining times are recorded.
+    /// The remaining TTLs of leases were recorded.
     LeaseCheckpoint,
-    /// Alarms, by member and kind: those asked for, or those changed.
+    /// The alarms that were requested or changed, sorted by member and type.
     Alarm(etcdserverpb::AlarmResponse),
     /// A member's name and client URLs are recorded.
     MemberAttributes,
-    /// A downgrade is noted, or none is.
+    /// A downgrade was started or cleared.
     Downgrade,
-    /// The state machine version is raised, or was as high already.
+    /// The state machine version was raised, or was already at least as high.
     StateMachineVersion,
-    /// Users, roles or the switch are as they were asked to be, or a token is given.
+    /// A user, a role or the authentication setting was changed, or a token was issued.
     Auth(AuthEffect),
 }
 
-/// The effect of a command on tokens.
+/// The effect of a command on auth tokens.
 #[derive(Clone, PartialEq, Eq)]
 pub enum AuthEffect {
-    /// Nothing.
+    /// No token is affected.
     Other,
-    /// The tokens of this user end.
+    /// All tokens of this user are invalidated.
     UserEnded(String),
-    /// All tokens end.
+    /// Authentication was disabled, which invalidates all tokens.
     Disabled,
-    /// A token begins.
+    /// A token was issued.
     Token {
-        /// Whose it is.
+        /// The user that the token belongs to.
         username: String,
-        /// The token, whole.
+        /// The complete token.
         token: String,
     },
 }
 
-/// Never shows a token.
+/// Formats the effect without revealing the token.
 impl std::fmt::Debug for AuthEffect {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         match self {
@@ -97,18 +100,18 @@ impl std::fmt::Debug for AuthEffect {
 /// The result of one command of a batch.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Outcome {
-    /// The response or the error. A refused command has changed nothing.
+    /// The response or the error. A rejected command has changed nothing.
     pub result: Result<Response, ApplyError>,
     /// The store's revision right after the command.
     pub revision: Revision,
 }
 
-/// The result of one entry.
+/// The result of applying one log entry.
 #[derive(Clone, Debug, PartialEq)]
 pub struct AppliedBatch {
-    /// One per command, in order.
+    /// The outcome of each command, in order.
     pub outcomes: Vec<Outcome>,
-    /// The revisions the entry made, rising by one, each with its changes.
+    /// The consecutive revisions that the entry created, each with its changes.
     pub events: Vec<RevisionEvents>,
     /// The state digest after the entry.
     pub digest: Digest,

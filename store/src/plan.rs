@@ -1,10 +1,10 @@
-//! Which branches a transaction takes: decided for the whole tree before any of its operations
+//! Decides which branches a transaction takes, including nested transactions, before any operation
 //! runs.
 //!
-//! Invariant: all comparisons, those of nested transactions too, see the state before the
-//! transaction, and all checks of the taken branches are made before any write. So a transaction
-//! fails whole or not at all, and alike on every member, whichever builds the answers (etcd
-//! #18667).
+//! Invariant: all comparisons, including nested ones, see the state before the transaction, and the
+//! selected branches are fully validated before any write. A transaction therefore fails entirely
+//! or not at all, and identically on every member, regardless of which member builds the response
+//! (etcd #18667).
 
 use proto::etcdserverpb::request_op::Request;
 use proto::etcdserverpb::{PutRequest, RequestOp, TxnRequest};
@@ -16,20 +16,20 @@ use crate::outcome::AnswerMode;
 use crate::types::LeaseId;
 use crate::view::{View, ViewError};
 
-/// The taken branch of a transaction and of those nested in that branch.
+/// The selected branch of a transaction and of each transaction nested in that branch.
 pub(crate) struct TxnPlan<'t> {
-    /// Whether the comparisons held.
+    /// Whether all comparisons were true.
     pub(crate) succeeded: bool,
     /// The comparisons that were made, including those of nested transactions.
     pub(crate) comparisons: u64,
-    /// The operations of the taken branch.
+    /// The operations of the selected branch.
     pub(crate) operations: &'t [RequestOp],
-    /// One for each nested transaction among `operations`, in order.
+    /// The plan of each nested transaction in `operations`, in order.
     pub(crate) nested: Vec<TxnPlan<'t>>,
 }
 
 impl<'t> TxnPlan<'t> {
-    /// Makes all comparisons.
+    /// Builds the plan by evaluating the comparisons.
     pub(crate) fn of(view: &View<'_>, txn: &'t TxnRequest) -> Result<Self, ViewError> {
         let failing = compare::first_failing(view, &txn.compare)?;
         let succeeded = failing.is_none();
@@ -45,7 +45,7 @@ impl<'t> TxnPlan<'t> {
         Ok(Self { succeeded, comparisons, operations, nested })
     }
 
-    /// Finds what would go wrong in the taken branches, in the order of their operations.
+    /// Validates the operations of the selected branches in order, and returns the first error.
     pub(crate) fn check(&self, view: &View<'_>) -> Result<(), EtcdError> {
         let mut nested = self.nested.iter();
         for operation in self.operations {
@@ -62,8 +62,9 @@ impl<'t> TxnPlan<'t> {
     }
 }
 
-/// Compat: etcd: unlike outside of a transaction, a negative revision is not "now" but below the
-/// history, once there is a compacted one.
+/// Validates the revision of a range inside a transaction. Compat: in etcd a negative revision here
+/// does not mean "latest", as it does outside a transaction. It counts as compacted once the store
+/// has been compacted.
 fn check_range(view: &View<'_>, revision: i64) -> Result<(), EtcdError> {
     match revision {
         0 => Ok(()),
@@ -73,7 +74,8 @@ fn check_range(view: &View<'_>, revision: i64) -> Result<(), EtcdError> {
     }
 }
 
-/// Compat: etcd 3.7 finds an unknown lease before a missing key, alone and in transactions.
+/// Validates a put. Compat: etcd 3.7 reports an unknown lease before a missing key, both inside and
+/// outside transactions.
 pub(crate) fn check_put(view: &View<'_>, put: &PutRequest) -> Result<(), EtcdError> {
     if put.lease != 0 && !view.root.leases.contains(LeaseId(put.lease)) {
         return Err(EtcdError::LeaseNotFound);

@@ -1,4 +1,4 @@
-//! Why a read has no answer.
+//! The errors that a read can return.
 
 use proto::status::EtcdError;
 use thiserror::Error;
@@ -6,23 +6,24 @@ use thiserror::Error;
 use crate::error::StorageError;
 use crate::types::Revision;
 
-/// A refused or failed read.
+/// The reason why a read was rejected or failed.
 #[derive(Debug, Error)]
 pub enum ReadError {
-    /// The wanted revision is below what is kept. A retry at or above `compact_revision` may help.
+    /// The requested revision has been compacted. A retry at or above `compact_revision` may
+    /// succeed.
     #[error("revision is below the compacted revision {compact_revision}")]
     Compacted {
         /// The compacted revision.
         compact_revision: Revision,
     },
-    /// The wanted revision does not exist yet.
+    /// The requested revision does not exist yet.
     #[error("revision is above the current revision {current}")]
     FutureRevision {
         /// The current revision.
         current: Revision,
     },
-    /// A transaction that writes was given to a reader. Callers look first:
-    /// [`crate::validate::is_read_only`].
+    /// A transaction with writes was passed to a reader. Callers must check
+    /// [`crate::validate::is_read_only`] first.
     #[error("the transaction writes")]
     Writes,
     /// This member's storage failed. [`crate::Reader::damage`] reports lasting damage.
@@ -31,7 +32,8 @@ pub enum ReadError {
 }
 
 impl ReadError {
-    /// The error of etcd's table that a client sees; `None` when the member is at fault.
+    /// Returns the etcd error to send to the client, or `None` if this is an internal error of the
+    /// member.
     pub fn etcd(&self) -> Option<EtcdError> {
         match self {
             Self::Compacted { .. } => Some(EtcdError::Compacted),

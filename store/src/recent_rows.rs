@@ -1,8 +1,8 @@
-//! A cache of rows recently read one by one, which saves engine lookups.
+//! A cache of rows that were recently read by point lookups, which saves engine reads.
 //!
-//! Invariants: a row never changes, so a copy is as good as the row, also of one that a compaction
-//! has removed since. All copies together have at most [`BYTES_MAX`] bytes, up to what is being
-//! added at the moment.
+//! Invariants: a row never changes, so a cached copy is always valid, even after a compaction
+//! removes the row. The cache holds at most [`BYTES_MAX`] bytes, apart from rows that are being
+//! inserted.
 
 use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
 use std::sync::{Mutex, MutexGuard, OnceLock, PoisonError};
@@ -11,27 +11,28 @@ use bytes::Bytes;
 
 use crate::types::RowRevision;
 
-/// *Units*: bytes of all copies.
+/// The maximum total size of the cached rows. *Units*: bytes.
 const BYTES_MAX: usize = 40 << 20;
-/// *Units*: bytes. A longer row is read from the engine in about the time that it takes to send it.
+/// The size of the largest row that is cached. Reading a longer row from the engine takes only
+/// about as long as sending it. *Units*: bytes.
 const ROW_BYTES_MAX: usize = 4 << 10;
-/// Places for copies: a power of two. Each row has two that it may be in.
+/// The number of cache slots, a power of two. Each row can be in one of two slots.
 const PLACES: usize = 1 << 17;
 
 type RowSlot = Option<(RowRevision, Bytes)>;
 
-/// See the module's page.
+/// A size-bounded cache of encoded rows, keyed by revision.
 #[derive(Default)]
 pub(crate) struct RecentRows {
-    /// Made when the first row is read.
+    /// The cache slots, allocated when the first row is cached.
     places: OnceLock<Box<[Mutex<RowSlot>]>>,
     bytes: AtomicUsize,
-    /// Where the next copy is dropped when there are too many bytes.
+    /// The next slot to evict when the cache exceeds its size limit.
     hand: AtomicUsize,
 }
 
 impl RecentRows {
-    /// The row, if there is a copy of it.
+    /// Returns the row if it is cached.
     pub(crate) fn get(&self, at: RowRevision) -> Option<Bytes> {
         let places = self.places.get()?;
         let first = first_place(at);
@@ -41,7 +42,7 @@ impl RecentRows {
         })
     }
 
-    /// Keeps a copy in place of an older one.
+    /// Caches a row, possibly evicting an older row.
     pub(crate) fn keep(&self, at: RowRevision, row: &Bytes) {
         if row.len() > ROW_BYTES_MAX {
             return;
@@ -49,7 +50,8 @@ impl RecentRows {
         let places = self.places.get_or_init(|| (0..PLACES).map(|_| Mutex::default()).collect());
         let first = first_place(at);
         let is_free = lock(&places[first]).is_none();
-        // The second place gets what was in the first, so that the older of the two goes.
+        // Move the first slot's row to the second slot, so that the older of the two rows is
+        // evicted.
         if !is_free {
             let moved = lock(&places[first]).take();
             self.put(&places[first ^ 1], moved);
@@ -62,7 +64,8 @@ impl RecentRows {
         }
     }
 
-    /// Puts a copy that is counted already, and counts what it replaces no longer.
+    /// Stores a row whose size is already counted, and subtracts the size of the row that it
+    /// replaces.
     fn put(&self, place: &Mutex<RowSlot>, copy: RowSlot) {
         let before = std::mem::replace(&mut *lock(place), copy);
         if let Some((_, row)) = before {
@@ -75,7 +78,8 @@ fn lock(place: &Mutex<RowSlot>) -> MutexGuard<'_, RowSlot> {
     place.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
-/// Neighbours in the order of revisions are spread over all places.
+/// Returns the first candidate slot for a row. The hash spreads consecutive revisions over all
+/// slots.
 fn first_place(at: RowRevision) -> usize {
     let mixed = (at.main.0 as u64).wrapping_mul(0x9E37_79B9_7F4A_7C15)
         ^ u64::from(at.sub).wrapping_mul(0xC2B2_AE3D_27D4_EB4F);

@@ -1,8 +1,9 @@
-//! The whole state at one moment: what a batch is applied to, and what readers hold.
+//! The root: the whole state at one point in time. The writer applies batches to a copy of it, and
+//! readers hold references to it.
 //!
-//! Invariants: compacted <= revision; finished <= compacted; every row the index names is in the
-//! engine, or among the rows of the batch being applied, unless a newer root has compacted it. A
-//! clone is cheap, and a published root never changes.
+//! Invariants: `finished <= compacted <= revision`. Every row in the index is in the engine or in
+//! the batch being applied, unless a newer root has compacted it. A clone is cheap, and a published
+//! root never changes.
 
 use std::sync::{Arc, OnceLock};
 
@@ -23,22 +24,22 @@ use crate::limits::FIRST_STATE_MACHINE_VERSION;
 use crate::recent_rows::RecentRows;
 use crate::types::{Digest, LogId, MemberId};
 
-/// The revision of a store that holds nothing. Source: etcd.
+/// The revision of an empty store. Source: etcd.
 const FIRST_REVISION: i64 = 1;
-/// What is compacted in a store that was never compacted. Source: etcd's `HashKV` answers this
-/// number.
+/// The compacted revision of a store that was never compacted. Source: etcd's `HashKV` returns this
+/// value.
 const NEVER_COMPACTED: i64 = -1;
 
-/// The last applied membership, as the raft room encoded it.
+/// The last applied membership, as encoded by the raft crate.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct StoredMembership {
-    /// The entry that brought it; `None` for one that was there before any entry.
+    /// The ID of the membership entry, or `None` for a membership that predates the first entry.
     pub log_id: Option<LogId>,
-    /// Opaque here.
+    /// The encoded membership, which is opaque to this crate.
     pub bytes: Bytes,
 }
 
-/// How far the log is applied.
+/// The applied log position, with the membership and digest at that position.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct AppliedState {
     /// The last applied entry.
@@ -49,7 +50,7 @@ pub struct AppliedState {
     pub digest: Digest,
 }
 
-/// See the module's page.
+/// The whole state of the store at one point in time.
 #[derive(Clone)]
 pub(crate) struct Root {
     pub(crate) engine: Arc<dyn Engine>,
@@ -65,22 +66,23 @@ pub(crate) struct Root {
     pub(crate) revision: i64,
     pub(crate) compacted: i64,
     pub(crate) finished: i64,
-    /// *Units*: bytes of the rows that the index names, as `sizes::row_bytes` counts them.
+    /// The total size of the rows in the index, as `sizes::row_bytes` counts them. *Units*: bytes.
     pub(crate) history_bytes: u64,
-    /// The operations of this process.
+    /// The operation counters of this process.
     pub(crate) counters: Arc<Counters>,
-    /// The first damage that a read found in this engine.
+    /// The first corruption error that a read encountered in this engine.
     pub(crate) damage: Arc<OnceLock<String>>,
-    /// Of this process alone: no part of the state.
+    /// The hashes of recent compactions. They are local to this process and not part of the
+    /// replicated state.
     pub(crate) hashes: Arc<CompactionHashes>,
-    /// Of this process alone, as well.
+    /// The row cache. It is local to this process and not part of the replicated state.
     pub(crate) recent_rows: Arc<RecentRows>,
     pub(crate) state_machine_version: u32,
     pub(crate) auth: AuthState,
 }
 
 impl Root {
-    /// A fresh store: revision 1, empty.
+    /// Returns the root of an empty store at revision 1.
     pub(crate) fn empty(engine: Arc<dyn Engine>) -> Self {
         Self {
             engine,
@@ -106,7 +108,7 @@ impl Root {
         }
     }
 
-    /// Remembers the error of a read if it shows that the files are damaged.
+    /// Records a read error if it indicates that the files are corrupt.
     pub(crate) fn record_damage(&self, error: &StorageError) {
         if let StorageError::Damaged(_) = error {
             self.damage.get_or_init(|| error.to_string());
@@ -124,7 +126,7 @@ impl Root {
         self.auth.revision = record.auth_revision;
     }
 
-    /// The state row.
+    /// Returns the state row for this root.
     pub(crate) fn record(&self) -> StateRecord {
         let applied = self.applied.unwrap_or_default();
         StateRecord {
@@ -139,7 +141,7 @@ impl Root {
         }
     }
 
-    /// What the raft room asks for after a restart.
+    /// Returns the applied state, which the raft crate needs after a restart.
     pub(crate) fn applied_state(&self) -> AppliedState {
         AppliedState {
             log_id: self.applied,
@@ -148,13 +150,13 @@ impl Root {
         }
     }
 
-    /// The active alarms of one kind, or of all kinds for 0 (`NONE`), by member.
+    /// Returns the active alarms of one type, or of all types for 0 (`NONE`), sorted by member.
     pub(crate) fn alarms_of(&self, kind: i32) -> Vec<AlarmMember> {
         let wanted = |alarm: &&(MemberId, i32)| kind == 0 || alarm.1 == kind;
         self.alarms.iter().filter(wanted).map(alarm_member).collect()
     }
 
-    /// Whether an alarm of this kind is active for any member.
+    /// Returns whether an alarm of this type is active for any member.
     pub(crate) fn has_alarm(&self, kind: i32) -> bool {
         self.alarms.iter().any(|alarm| alarm.1 == kind)
     }

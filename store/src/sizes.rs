@@ -7,22 +7,25 @@ use crate::engine::{Engine, Space};
 use crate::error::StorageError;
 use crate::root::Root;
 
-/// *Units*: bytes that a row costs beside its name and value. *Source*: bbolt's leaf element.
+/// The overhead of a row in addition to its name and value. *Units*: bytes. *Source*: bbolt's leaf
+/// element.
 const ROW_OVERHEAD_BYTES: u64 = 16;
-/// *Units*: bytes of one lease.
+/// The size counted for one lease. *Units*: bytes.
 const LEASE_BYTES: u64 = 40;
-/// *Units*: bytes that stand for the metadata, so that an empty store has a size, as in etcd.
+/// The size counted for metadata, so that an empty store has a non-zero size, as in etcd. *Units*:
+/// bytes.
 const METADATA_BYTES: u64 = 4096;
-/// Rows that are held in memory at a time to measure them.
+/// The maximum number of rows loaded into memory at a time to measure their size.
 const MEASURED_ROWS_MAX: usize = 32;
 
 /// The size of the state.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Sizes {
-    /// *Units*: bytes of the engine's files, or `in_use_bytes` if that is more. Compat: etcd's
-    /// clients expect that the size in use is a part of the total.
+    /// The size of the engine's files, or `in_use_bytes` if that is larger. *Units*: bytes. Compat:
+    /// etcd's clients expect the size in use to be at most the total.
     pub total_bytes: u64,
-    /// *Units*: uncompressed bytes of the leases, and of the revisions that are not compacted.
+    /// The uncompressed size of the leases and of the revisions that are not compacted. *Units*:
+    /// bytes.
     pub in_use_bytes: u64,
 }
 
@@ -37,13 +40,12 @@ impl Root {
     }
 }
 
-/// Returns the bytes that one row of the history counts for.
+/// Returns the number of bytes that a history row adds to the size in use.
 pub(crate) fn row_bytes(name: &[u8], row: &[u8]) -> u64 {
     ROW_OVERHEAD_BYTES + (name.len() + row.len()) as u64
 }
 
-/// Reads rows of the history and returns the bytes that they count for. The index has no space
-/// for their lengths.
+/// Reads history rows to compute their total size, because the index does not store their lengths.
 pub(crate) fn measure_rows(engine: &dyn Engine, names: &[Vec<u8>]) -> Result<u64, StorageError> {
     let mut names: Vec<&[u8]> = names.iter().map(Vec::as_slice).collect();
     names.sort_unstable();

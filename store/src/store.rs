@@ -1,8 +1,10 @@
-//! The single writer: applies entries, publishes roots, compacts between entries.
+//! The single writer: applies entries, publishes roots, and runs physical compaction between
+//! entries.
 //!
-//! Order: an entry's rows and its applied position are one engine batch; the root is published
-//! after it is written; events and answers leave after that. A failed write leaves the last root
-//! published, and the member stops. No clock, no randomness, no threads of its own.
+//! Order: an entry's rows and its applied position are written in one engine batch. The root is
+//! published after that write, and events and responses are returned after that. If a write fails,
+//! the previous root stays published and the member stops. The store uses no clock, randomness or
+//! threads.
 
 use std::sync::Arc;
 
@@ -31,43 +33,43 @@ use crate::types::{LogId, MemberId, Revision};
 #[non_exhaustive]
 pub struct StoreOptions {}
 
-/// What a step of the physical compaction did.
+/// The result of one step of physical compaction.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum CompactProgress {
     /// There was nothing to do.
     Idle,
-    /// Rows were removed; there may be more: call again.
+    /// The compaction is not finished, and the caller should run another step.
     Working {
-        /// How many rows this step removed.
+        /// The number of rows that this step removed.
         rows: usize,
     },
-    /// Everything that a compaction at this revision removes is gone.
+    /// All rows that the compaction at this revision supersedes have been removed.
     Finished {
         /// The compacted revision.
         revision: Revision,
-        /// How many rows this step removed.
+        /// The number of rows that this step removed.
         rows: usize,
     },
 }
 
-/// See the module's page. One per member; [`Reader`]s are handed out from it.
+/// The single writer of a member's state. It hands out [`Reader`]s.
 pub struct Store {
     root: Arc<Root>,
     published: Arc<ArcSwap<Root>>,
-    /// The physical compaction under way. After a restart it begins again, which finds nothing to
-    /// do where it had been.
+    /// The physical compaction in progress. After a restart it starts over, and finds nothing to
+    /// remove in the part that was already done.
     compaction: Option<Compaction>,
-    /// What is hashed before its rows go.
+    /// The hash being computed for a compaction, which must finish before rows are removed.
     hashing: Option<IncrementalHash>,
 }
 
-/// So many rows are hashed in the time that removing one takes, about.
+/// The approximate number of rows that can be hashed in the time it takes to remove one row.
 const READ_PER_REMOVED: usize = 8;
 
 impl Store {
-    /// Opens what an engine holds, and rebuilds the key index from it.
+    /// Opens the state in an engine and rebuilds the key index from it.
     ///
-    /// *Errors*: the engine's, and damage: rows that contradict each other.
+    /// *Errors*: engine errors, and corruption such as rows that contradict each other.
     pub fn open(engine: Arc<dyn Engine>, _options: StoreOptions) -> Result<Self, StorageError> {
         let root = Arc::new(open::open(engine)?);
         let published = Arc::new(ArcSwap::new(root.clone()));
@@ -75,9 +77,10 @@ impl Store {
         Ok(Self { root, published, compaction, hashing: None })
     }
 
-    /// Takes another generation of state, as a received snapshot brings it. Readers follow.
+    /// Switches to a new engine generation from a received snapshot. Existing readers see the new
+    /// state.
     ///
-    /// *Errors*: those of [`Store::open`]; then the generation before stays.
+    /// *Errors*: the same as [`Store::open`]. The previous generation then stays in use.
     pub fn install(&mut self, engine: Arc<dyn Engine>) -> Result<(), StorageError> {
         let root = Arc::new(Root { counters: self.root.counters.clone(), ..open::open(engine)? });
         self.compaction = unfinished(&root);
@@ -86,21 +89,22 @@ impl Store {
         Ok(())
     }
 
-    /// A reader of the last published state; it follows later ones.
+    /// Returns a reader that always sees the most recently published state.
     pub fn reader(&self) -> Reader {
         Reader::new(self.published.clone())
     }
 
-    /// How far the log is applied.
+    /// Returns the applied log position, membership and digest.
     pub fn applied(&self) -> AppliedState {
         self.root.applied_state()
     }
 
-    /// Applies the batch of the entry `log_id`, whose index must be the next one.
+    /// Applies the batch of the entry `log_id`, which must have the next index.
     ///
-    /// *Errors*: this member's storage, or an entry for a newer release; nothing of the entry is
-    /// visible then, and the member stops. What a command did wrong is in its [`crate::Outcome`].
-    /// *Durability*: none until [`Store::flush`]; the log has the entry.
+    /// *Errors*: a storage failure, or an entry that needs a newer release. No effect of the entry
+    /// is then visible, and the member stops. The error of a rejected command is in its
+    /// [`crate::Outcome`]. *Durability*: none until [`Store::flush`]; the entry is durable in the
+    /// log.
     pub fn apply(
         &mut self,
         log_id: LogId,
@@ -120,7 +124,7 @@ impl Store {
         Ok(AppliedBatch { outcomes, events, digest, revision: Revision(revision) })
     }
 
-    /// Applies an entry without commands: only the position and the digest move.
+    /// Applies an entry without commands, which changes only the applied position and the digest.
     pub fn apply_blank(&mut self, log_id: LogId) -> Result<(), StorageError> {
         let applying = self.begin(log_id, AnswerMode::Skip);
         self.commit(applying.finish()).map(drop)
@@ -145,14 +149,16 @@ impl Store {
         self.root.engine.flush()
     }
 
-    /// The last entry that survives a crash now: the log may be purged up to it.
+    /// Returns the last applied entry that would survive a crash. The log may be purged up to this
+    /// entry.
     pub fn durable_applied(&self) -> Result<Option<LogId>, StorageError> {
         open::durable_applied(&*self.root.engine)
     }
 
-    /// Does a bounded part of the physical compaction, between entries.
+    /// Runs one bounded step of physical compaction, between entries.
     ///
-    /// *Units*: about `rows_max` rows are removed. A crash between steps only costs looking again.
+    /// *Units*: about `rows_max` rows are removed. A crash between steps only causes keys to be
+    /// inspected again.
     pub fn compact_step(&mut self, rows_max: usize) -> Result<CompactProgress, StorageError> {
         if !self.hash_what_is_compacted(rows_max.max(1).saturating_mul(READ_PER_REMOVED))? {
             return Ok(CompactProgress::Working { rows: 0 });
@@ -185,8 +191,8 @@ impl Store {
             let record = CompactionRecord { finished: target.0 };
             batch.put(Space::Meta, COMPACTION_NAME, codec::encode(&record));
         }
-        // Order: readers that miss a row look at the published root, which has the compacted
-        // revision already.
+        // Order: the compacted revision is already published, so a reader that misses a row can
+        // tell that it was compacted.
         root.engine.write(batch)?;
         self.compaction = (!done).then_some(compaction);
         self.publish(Arc::new(root));
@@ -196,7 +202,8 @@ impl Store {
         })
     }
 
-    /// Reads on what is to be hashed before its rows go; whether that is done.
+    /// Continues the hashes that must be computed before compacted rows are removed, and returns
+    /// whether they are all done.
     fn hash_what_is_compacted(&mut self, rows_max: usize) -> Result<bool, StorageError> {
         while let Some((revision, before)) = self.root.hashes.next_due() {
             let hashing = match self.hashing.take() {
@@ -240,7 +247,7 @@ impl Store {
     }
 }
 
-/// What a restart finds to be compacted still.
+/// Returns the physical compaction that remains to be done after opening, if any.
 fn unfinished(root: &Root) -> Option<Compaction> {
     (root.finished < root.compacted).then(|| Compaction::new(Revision(root.compacted)))
 }

@@ -1,38 +1,39 @@
-//! The domain's small words: revisions, ids, log positions. Newtypes, so that no two of them are
-//! mixed up.
+//! The basic types of the store: revisions, IDs and log positions. They are newtypes, so that they
+//! cannot be mixed up.
 //!
-//! They carry no behaviour beyond order and conversion; nothing here may know engines or messages.
+//! They have no behaviour beyond ordering and conversion. This module must not know engines or
+//! protobuf messages.
 
 use std::fmt;
 
-/// A main revision: the logical clock of the store, raised by one for each transaction that writes.
+/// A main revision: the logical clock of the store, incremented by each transaction that writes.
 ///
-/// *Units*: a count; a fresh store is at 1. 0 means "none" or "latest", as on etcd's wire.
+/// *Units*: a count; a new store is at 1. 0 means "none" or "latest", as in etcd's API.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Revision(pub i64);
 
-/// The full name of one change: the main revision and the number of the change within it.
+/// The full revision of one change: the main revision and the number of the change within it.
 ///
-/// Order: main first, then sub, which is the order in which changes were made.
+/// Order: by main revision, then by sub revision, which is the order in which changes were made.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct RowRevision {
     /// The revision of the transaction.
     pub main: Revision,
-    /// The change within the transaction, from 0. At most [`RowRevision::SUB_MAX`].
+    /// The number of the change within the transaction, from 0 to [`RowRevision::SUB_MAX`].
     pub sub: u32,
 }
 
 impl RowRevision {
-    /// The largest sub revision: two thousand million changes in one transaction.
+    /// The largest sub revision, which allows about two billion changes in one transaction.
     pub const SUB_MAX: u32 = u32::MAX >> 1;
 
-    /// The change `sub` of the transaction `main`.
+    /// Creates the revision of change `sub` in the transaction with revision `main`.
     pub const fn new(main: i64, sub: u32) -> Self {
         Self { main: Revision(main), sub }
     }
 }
 
-/// A lease's id. 0 means "no lease", as on etcd's wire.
+/// The ID of a lease. 0 means "no lease", as in etcd's API.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct LeaseId(pub i64);
 
@@ -51,8 +52,8 @@ pub struct LogId {
     pub index: u64,
 }
 
-/// The rolling digest of everything applied: equal applied index means equal digest, on all
-/// members.
+/// The rolling digest of all applied entries. Members at the same applied index have the same
+/// digest.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
 pub struct Digest(pub u64);
 
@@ -68,15 +69,15 @@ impl fmt::Display for RowRevision {
     }
 }
 
-/// Leases are shown as etcd's tools show them: lower-case hexadecimal of the two's complement.
+/// Formats a lease ID as etcd's tools do: the two's complement in lower-case hexadecimal.
 impl fmt::Display for LeaseId {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{:x}", self.0)
     }
 }
 
-/// Members are shown as etcd's tools show them: lower-case hexadecimal.
-/// Hexadecimal too, because logs show ids inside other values.
+/// Formats a member ID in lower-case hexadecimal, as etcd's tools do. `Debug` matches `Display`
+/// because logs print IDs nested in other values.
 impl fmt::Debug for MemberId {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         fmt::Display::fmt(self, f)

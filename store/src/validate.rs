@@ -1,6 +1,8 @@
-//! Validates a request before it is proposed: pure checks, with etcd's errors in etcd's order.
+//! Validates a request before it is proposed. The checks are pure functions and return etcd's
+//! errors in etcd's order.
 //!
-//! Invariant: apply is total without them. They must not look at the state, nor at who asks.
+//! Invariant: applying a request is well defined even if these checks are skipped. The checks must
+//! not depend on the store's state or on the caller.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -13,9 +15,9 @@ use proto::status::EtcdError;
 
 use crate::limits::{LEASE_TTL_MAX_S, TXN_DEPTH_MAX};
 
-/// Checks a range.
+/// Validates a range request.
 ///
-/// *Errors*: `EmptyKey`; `InvalidSortOption` for an order or target of no name.
+/// *Errors*: `EmptyKey`; `InvalidSortOption` for an unknown sort order or target.
 pub fn check_range(request: &RangeRequest) -> Result<(), EtcdError> {
     check_key(&request.key)?;
     let known = SortOrder::try_from(request.sort_order).is_ok()
@@ -23,9 +25,10 @@ pub fn check_range(request: &RangeRequest) -> Result<(), EtcdError> {
     if known { Ok(()) } else { Err(EtcdError::InvalidSortOption) }
 }
 
-/// Checks a put.
+/// Validates a put request.
 ///
-/// *Errors*: `EmptyKey`; `ValueProvided` and `LeaseProvided` beside the flag that ignores them.
+/// *Errors*: `EmptyKey`; `ValueProvided` or `LeaseProvided` if the request sets a value or lease
+/// together with the flag that ignores it.
 pub fn check_put(request: &PutRequest) -> Result<(), EtcdError> {
     check_key(&request.key)?;
     if request.ignore_value && !request.value.is_empty() {
@@ -37,12 +40,12 @@ pub fn check_put(request: &PutRequest) -> Result<(), EtcdError> {
     Ok(())
 }
 
-/// Checks a delete. *Errors*: `EmptyKey`.
+/// Validates a delete request. *Errors*: `EmptyKey`.
 pub fn check_delete(request: &DeleteRangeRequest) -> Result<(), EtcdError> {
     check_key(&request.key)
 }
 
-/// Checks a lease grant. *Errors*: `LeaseTtlTooLarge`.
+/// Validates a lease grant. *Errors*: `LeaseTtlTooLarge`.
 pub fn check_lease_grant(request: &LeaseGrantRequest) -> Result<(), EtcdError> {
     match request.ttl > LEASE_TTL_MAX_S {
         true => Err(EtcdError::LeaseTtlTooLarge),
@@ -50,25 +53,25 @@ pub fn check_lease_grant(request: &LeaseGrantRequest) -> Result<(), EtcdError> {
     }
 }
 
-/// Checks a transaction with all that is nested in it, both branches.
+/// Validates both branches of a transaction, including nested transactions.
 ///
-/// `operations_max` bounds each list; what a level takes (its longest list) is missing below it.
+/// `operations_max` limits each list. The length of a level's longest list is subtracted from the
+/// limit for the levels below it.
 ///
-/// *Errors*: `TooManyOps` (also for nesting deeper than [`TXN_DEPTH_MAX`]); `EmptyKey` and what the
-/// other checks say; `KeyNotFound` for an empty operation; `DuplicateKey` when a branch puts a key
-/// twice, or puts what it deletes.
+/// *Errors*: `TooManyOps` (also for nesting deeper than [`TXN_DEPTH_MAX`]); `EmptyKey` and the
+/// errors of the other checks; `KeyNotFound` for an empty operation; `DuplicateKey` if a branch
+/// puts a key twice, or puts a key that it also deletes.
 pub fn check_txn(request: &TxnRequest, operations_max: usize) -> Result<(), EtcdError> {
     check_shape(request, operations_max, TXN_DEPTH_MAX)?;
-    // After the shape, which bounds the work.
+    // Check overlaps after the size limits, which bound the cost of this check.
     check_overlaps(&request.success)?;
     check_overlaps(&request.failure)?;
     Ok(())
 }
 
-/// Whether neither branch can write: such a transaction needs no log entry.
+/// Returns whether neither branch can write, in which case the transaction needs no log entry.
 ///
-/// Compat: etcd sends any nested transaction through the log; here it is enough that nothing
-/// writes.
+/// Compat: etcd sends every nested transaction through the log. Engram does so only if it writes.
 pub fn is_read_only(request: &TxnRequest) -> bool {
     let reads = |operation: &RequestOp| match &operation.request {
         Some(Request::RequestRange(_)) | None => true,
@@ -78,8 +81,8 @@ pub fn is_read_only(request: &TxnRequest) -> bool {
     request.success.iter().all(reads) && request.failure.iter().all(reads)
 }
 
-/// Whether every range asks for a serializable read: then a read-only transaction needs no read
-/// index.
+/// Returns whether every range requests a serializable read, in which case a read-only transaction
+/// needs no read index.
 pub fn is_serializable(request: &TxnRequest) -> bool {
     let serializable = |operation: &RequestOp| match &operation.request {
         Some(Request::RequestRange(range)) => range.serializable,
@@ -89,7 +92,7 @@ pub fn is_serializable(request: &TxnRequest) -> bool {
     request.success.iter().all(serializable) && request.failure.iter().all(serializable)
 }
 
-/// Whether a range is wanted in the order of its keys, rising: the one that costs nothing.
+/// Returns whether a range requests ascending key order, which needs no sorting.
 pub fn is_key_order(request: &RangeRequest) -> bool {
     request.sort_target == i32::from(SortTarget::Key)
         && request.sort_order != i32::from(SortOrder::Descend)
@@ -126,12 +129,12 @@ fn check_operation(
         Some(Request::RequestPut(put)) => check_put(put),
         Some(Request::RequestDeleteRange(delete)) => check_delete(delete),
         Some(Request::RequestTxn(txn)) => check_shape(txn, operations_max, depth_max),
-        // Compat: etcd's word for an operation without content.
+        // Compat: etcd returns this error for an empty operation.
         None => Err(EtcdError::KeyNotFound),
     }
 }
 
-/// What a list of operations may write.
+/// The keys that a list of operations may put or delete.
 #[derive(Default)]
 struct Writes {
     puts: BTreeSet<Vec<u8>>,
@@ -139,7 +142,8 @@ struct Writes {
 }
 
 impl Writes {
-    /// Adds a put, which nothing else at hand may put or delete.
+    /// Records a put. Fails if the key is also deleted, or was already put and `may_be_put` is
+    /// false.
     fn put(&mut self, key: &[u8], may_be_put: bool) -> Result<(), EtcdError> {
         let twice = !may_be_put && self.puts.contains(key);
         if twice || self.deletes.contains(key) {
@@ -150,9 +154,12 @@ impl Writes {
     }
 }
 
-/// Compat: etcd takes this list's deletes, then the nested transactions in order, then this list's
-/// puts. The two branches of one nested transaction may put the same key; deletes may overlap
-/// deletes; and the deletes of a nested transaction only count against what comes after it.
+/// Checks that no key is put twice, or both put and deleted.
+///
+/// Compat: etcd processes this list's deletes, then the nested transactions in order, then this
+/// list's puts. The two branches of a nested transaction may put the same key, and deletes may
+/// overlap each other. The deletes of a nested transaction conflict only with puts that are
+/// processed after it.
 fn check_overlaps(operations: &[RequestOp]) -> Result<Writes, EtcdError> {
     let mut writes = Writes::default();
     for operation in operations {
@@ -182,10 +189,10 @@ fn check_overlaps(operations: &[RequestOp]) -> Result<Writes, EtcdError> {
     Ok(writes)
 }
 
-/// Intervals of keys, merged where they touch: start to end, exclusive.
+/// A set of half-open key intervals, stored as a map from start to end and merged where they touch.
 ///
-/// Compat: etcd takes an end of `"\0"` literally here, so that a delete of everything from a key on
-/// overlaps nothing; apply has no trouble with what this lets through.
+/// Compat: etcd takes an end of `"\0"` literally here, so a delete with no upper bound conflicts
+/// with nothing. The transactions that this lets through can still be applied safely.
 #[derive(Default)]
 struct Intervals(BTreeMap<Vec<u8>, Vec<u8>>);
 

@@ -1,7 +1,9 @@
-//! What a read looks at: a root, and the rows of a batch that are not in the engine yet.
+//! The state that a read sees: a root, plus the rows of the current batch that are not in the
+//! engine yet.
 //!
-//! Invariant: a row that the index names is found, or the state is too old (`Missing`): then a
-//! reader tries again on a newer root, and a writer, which has the newest one, stops the member.
+//! Invariant: every row in the index can be found unless the root is too old (`Missing`). A reader
+//! then retries on a newer root. The writer always has the newest root, so for the writer a missing
+//! row stops the member.
 
 use std::cell::Cell;
 
@@ -15,12 +17,12 @@ use crate::index::{At, KeyState};
 use crate::root::Root;
 use crate::types::{Revision, RowRevision};
 
-/// Why a view could not be read.
+/// An error from reading a view.
 #[derive(Debug)]
 pub(crate) enum ViewError {
-    /// A revision below the compacted one was asked for.
+    /// The requested revision is below the compacted revision.
     Compacted,
-    /// A revision above the current one was asked for.
+    /// The requested revision is above the current revision.
     FutureRevision,
     /// A row was compacted away since the root was published.
     Missing(RowRevision),
@@ -34,29 +36,31 @@ impl From<StorageError> for ViewError {
     }
 }
 
-/// The rows a batch has put so far, by rising row revision: its overlay over the engine.
+/// The rows that a batch has put so far, sorted by row revision. They overlay the engine's rows.
 pub(crate) type PendingRows = Vec<(RowRevision, Bytes)>;
 
-/// See the module's page.
+/// A root together with any pending writes, against which reads are evaluated.
 #[derive(Clone, Copy)]
 pub(crate) struct View<'a> {
     pub(crate) root: &'a Root,
     pub(crate) pending: &'a [(RowRevision, Bytes)],
-    /// The newest revision to be seen: the root's, or the next one inside a transaction that has
-    /// written.
+    /// The newest visible revision: the root's revision, or the next revision inside a transaction
+    /// that has written.
     pub(crate) revision: i64,
     /// Records the oldest revision read, for readers whose root may be compacted meanwhile.
     pub(crate) oldest: Option<&'a Cell<i64>>,
 }
 
 impl<'a> View<'a> {
-    /// A reader's view. Afterwards `oldest` holds the oldest revision read.
+    /// Creates a view for a reader. After the read, `oldest` holds the oldest revision that was
+    /// read.
     pub(crate) fn of(root: &'a Root, oldest: &'a Cell<i64>) -> Self {
         oldest.set(root.revision);
         Self { root, pending: &[], revision: root.revision, oldest: Some(oldest) }
     }
 
-    /// The moment a request means. *Errors*: it is outside of the history. 0 and below mean now.
+    /// Resolves the revision of a request, where 0 and below mean the latest. *Errors*: the
+    /// revision is compacted or in the future.
     pub(crate) fn moment(&self, requested: i64) -> Result<(i64, At), ViewError> {
         if requested > self.revision {
             return Err(ViewError::FutureRevision);
@@ -70,14 +74,14 @@ impl<'a> View<'a> {
         Ok((revision, if latest { At::Latest } else { At::Revision(Revision(revision)) }))
     }
 
-    /// Notes that rows at or above this revision matter, also superseded ones.
+    /// Records that the read depends on rows from this revision on, including superseded rows.
     pub(crate) fn looks_back_to(&self, revision: i64) {
         if let Some(oldest) = self.oldest {
             oldest.set(oldest.get().min(revision));
         }
     }
 
-    /// The encoded `KeyValue` of a put.
+    /// Returns the encoded `KeyValue` of a put.
     pub(crate) fn row(&self, at: RowRevision) -> Result<Bytes, ViewError> {
         if let Some(row) = self.pending_row(at) {
             return Ok(row);
@@ -91,7 +95,7 @@ impl<'a> View<'a> {
         Ok(row)
     }
 
-    /// The encoded `KeyValue`s of many puts, in the order asked for.
+    /// Returns the encoded `KeyValue` of each put, in the requested order.
     pub(crate) fn rows(&self, wanted: &[RowRevision]) -> Result<Vec<Bytes>, ViewError> {
         if let [one] = wanted {
             return Ok(vec![self.row(*one)?]);
@@ -108,12 +112,12 @@ impl<'a> View<'a> {
         Some(self.pending[place].1.clone())
     }
 
-    /// What a key is now.
+    /// Returns the latest state of a key.
     pub(crate) fn state(&self, key: &[u8]) -> Option<KeyState> {
         self.root.index.get(key, At::Latest)
     }
 
-    /// The encoded `KeyValue` a key has now.
+    /// Returns the latest encoded `KeyValue` of a key.
     pub(crate) fn current(&self, key: &[u8]) -> Result<Option<Bytes>, ViewError> {
         self.state(key).map(|state| self.row(state.modified)).transpose()
     }

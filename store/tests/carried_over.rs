@@ -1,4 +1,5 @@
-//! A state that is exported and imported elsewhere: the same history, hash, leases, users.
+//! Tests that exporting a state and importing it elsewhere preserves the history, hash, leases and
+//! users.
 
 extern crate engram_store as store;
 
@@ -89,7 +90,8 @@ fn an_imported_state_is_the_exported_one() {
             let at = everything(revision);
             let kvs = |reader: &store::Reader| reader.range(&at).expect("kept").kvs;
             assert_eq!(kvs(&ours), kvs(&theirs), "at {revision}");
-            // The hash from before a compaction at it is of the process that compacted, as in etcd.
+            // Skip the compaction revision: only the process that compacted remembers its earlier
+            // hash, as in etcd.
             if Some(revision) != compacted {
                 let hash = |of: &store::Reader| of.hash_kv(Revision(revision)).expect("kept");
                 assert_eq!(hash(&ours), hash(&theirs), "at {revision}, compacted {compacted:?}");
@@ -138,7 +140,8 @@ fn an_empty_row_raises_the_revision_and_is_no_key_of_a_client() {
 fn rows_that_no_store_wrote_are_refused() {
     let (rows, head) = exported(&session());
     let name = [&1000_i64.to_be_bytes()[..], b"_", &[0; 8]].concat();
-    // A value before its key; another revision; no protobuf; no key; an invalid name.
+    // The malformed rows: value encoded before key, wrong revision, invalid protobuf, missing key,
+    // invalid name.
     let odd: [(&[u8], &[u8]); 5] = [
         (&name, b"\x2a\x01v\x0a\x01k\x18\xe8\x07"),
         (&name, b"\x0a\x01k\x18\x07"),

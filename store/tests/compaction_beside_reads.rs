@@ -1,5 +1,5 @@
-//! A compaction in the middle of a read, between the index look-up and the reading of the rows. A
-//! hook that runs before the engine answers makes this happen every time.
+//! Tests a compaction in the middle of a read, between the index lookup and the row fetch. A hook
+//! that runs before the engine read makes the race deterministic.
 
 extern crate engram_store as store;
 
@@ -29,8 +29,9 @@ impl EngineHooks for BeforeRead {
     }
 }
 
-/// A reader of two keys, put at 2 and 3 and again at 4 and 5. Before it gets to a row, both are put
-/// once more, and all is compacted, at 5, which was the present when the read began, or at 7.
+/// Returns a reader of two keys that were put at revisions 2 and 3, and again at 4 and 5. Just
+/// before its first row read, both keys are put again and the store is compacted at `compacted`:
+/// either 5, the current revision when the read began, or 7.
 fn reader(compacted: i64) -> Reader {
     let before_read = BeforeRead::default();
     let engine = HookedEngine::new(Arc::new(Memory::new()), before_read.clone());

@@ -1,4 +1,4 @@
-//! The engine suite on the in-memory engine, and what only this engine has: faults on request.
+//! Runs the conformance suite on the in-memory engine, and tests its fault injection.
 
 use std::path::PathBuf;
 use std::sync::Arc;

@@ -1,6 +1,7 @@
-//! The index's budget of memory, at the size that users ask about.
+//! Checks the memory budget of the index with a million keys.
 //!
-//! Alone in its process, so that the process's own memory can be read beside the index's account.
+//! The test runs in its own process, so that the resident memory can be compared with the index's
+//! own accounting.
 
 use engram_store as store;
 use store::RowRevision;
@@ -8,11 +9,11 @@ use store::index::{At, KeyIndex};
 
 const KEYS: u64 = 1_000_000;
 const KEY_BYTES: u64 = 48;
-/// What a key may cost, its own bytes included: 62 when this was written, since leaves share
-/// prefixes. The design asked for no more than 110 beside the key.
+/// The memory budget per key, including the key's own bytes. The measured cost is about 62 bytes,
+/// because leaves share prefixes. The design allows up to 110 bytes in addition to the key.
 const BYTES_PER_KEY_MAX: u64 = 80;
 
-/// 48 bytes, in no particular order.
+/// Returns a 48-byte key. Consecutive numbers give keys in pseudo-random order.
 fn key(number: u64) -> String {
     let scattered = number.wrapping_mul(0x9E37_79B9_7F4A_7C15);
     let namespace = scattered >> 57;
@@ -44,6 +45,6 @@ fn a_million_keys_stay_within_the_budget() {
     let resident = (resident_bytes() - before) / KEYS;
     let summary = format!("bytes per key: {counted} counted, {resident} resident");
     assert!(counted <= BYTES_PER_KEY_MAX, "{summary}");
-    // The allocator keeps pieces between the index's own: a quarter is granted to it.
+    // Allow an extra 25% for allocator fragmentation.
     assert!(resident <= BYTES_PER_KEY_MAX * 5 / 4, "{summary}");
 }

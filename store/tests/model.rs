@@ -1,5 +1,5 @@
-//! The store against a plain model: random entries, reads, compaction steps, restarts and crashes,
-//! in memory.
+//! Compares the in-memory store with a simple model under random entries, reads, compaction steps,
+//! restarts and crashes.
 
 extern crate engram_store as store;
 

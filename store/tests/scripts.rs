@@ -1,7 +1,7 @@
-//! Runs every golden script of `scripts/`: the file's name is the behaviour, its first line the
-//! claim.
+//! Runs every golden script in `scripts/`. A script's file name names the behaviour, and its first
+//! line states the expected result.
 //!
-//! `UPDATE_GOLDENFILES=1` writes down what the store answers now; what it wrote is to be read.
+//! `UPDATE_GOLDENFILES=1` records the store's current output; review the resulting changes.
 
 extern crate engram_store as store;
 

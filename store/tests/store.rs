@@ -1,5 +1,5 @@
-//! The store around its commands: positions, restarts, installs, checkpoints, faults, readers
-//! beside the writer.
+//! Tests the store apart from individual commands: applied positions, restarts, snapshot installs,
+//! checkpoints, faults and concurrent readers.
 
 extern crate engram_store as store;
 
@@ -165,7 +165,7 @@ fn hash_kv_is_etcds() {
     }));
     session.one(put("x", &"v".repeat(300)));
     let hash = session.reader().hash_kv(Revision(0)).expect("the present");
-    // Worked out by hand of the published format, by other code than this.
+    // The expected hash was computed independently of this code, from etcd's published format.
     assert_eq!(hash.hash, 1_119_781_216);
     assert_eq!((hash.compact_revision, hash.hash_revision), (Revision(-1), Revision(3)));
 }
@@ -199,8 +199,8 @@ fn damaged_rows_do_not_open() {
     }
 }
 
-/// Readers that never stop, while the writer overwrites and compacts under them: each answer is of
-/// one moment, and none is lost to a compaction that its revision survives.
+/// Readers run continuously while the writer overwrites and compacts. Every response must be
+/// consistent, and a read may fail only if its revision was compacted.
 #[test]
 fn readers_beside_compaction_see_whole_moments() {
     let mut session = in_memory();

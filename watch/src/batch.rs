@@ -1,10 +1,12 @@
-//! A group's events of one or a few revisions, encoded once for all its watchers.
+//! A batch of one group's events from one or more revisions, encoded once for all of the group's
+//! watchers.
 //!
-//! Invariants: a batch never splits a revision; it becomes one answer. Without previous values it
-//! is encoded when it is made. With them it is encoded by the first reader, in that reader's task,
-//! since previous values are read from history; the bytes are kept for the others only if they fit
-//! into what the batch is accounted for, or a small event of a large value would outgrow every
-//! bound. What a batch holds alive is its own: events are cloned out of their revision.
+//! Invariants: a batch never splits a revision, and is sent as one response. A batch without
+//! previous values is encoded when it is created. A batch with previous values is encoded by its
+//! first reader, in that reader's task, because those values are read from history. The encoded
+//! bytes are cached for other readers only if they fit into the batch's accounted size; otherwise a
+//! small event with a large previous value could exceed every limit. Events are cloned out of their
+//! revision, so a batch keeps only its own events in memory.
 
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, OnceLock};
@@ -22,15 +24,15 @@ use crate::limits::{
 /// A group's events that are delivered together.
 #[derive(Debug)]
 pub(crate) struct EventBatch {
-    /// The revision of its first event.
+    /// The revision of the first event.
     pub(crate) first: Revision,
-    /// The revision of its last event.
+    /// The revision of the last event.
     pub(crate) last: Revision,
-    /// How many events it holds.
+    /// The number of events in the batch.
     pub(crate) events: usize,
-    /// What queues account for it. *Units*: bytes.
+    /// The size that the batch counts for in queue limits. *Units*: bytes.
     pub(crate) weight_bytes: usize,
-    /// How many queues hold it.
+    /// The number of queues that hold the batch.
     holders: AtomicUsize,
     body: Body,
 }
@@ -55,14 +57,15 @@ impl EventBatch {
         if is_last { self.weight_bytes } else { BATCH_OVERHEAD_BYTES }
     }
 
-    /// Whether its size is known: previous values are read late, and may be large.
+    /// Returns whether the batch is already encoded, so that its size is known. Previous values are
+    /// read later and may be large.
     pub(crate) fn is_encoded(&self) -> bool {
         matches!(self.body, Body::Encoded(_))
     }
 
-    /// The encoded events; reads previous values from history if that was not done yet.
+    /// Returns the encoded events, reading previous values from history if needed.
     ///
-    /// *Errors*: the member's storage failed. Compacted previous values are left out.
+    /// *Errors*: the member's storage failed. Compacted previous values are omitted.
     pub(crate) fn encoded(&self, history: &dyn History) -> Result<EncodedEvents, ReadError> {
         let (events, cell) = match &self.body {
             Body::Encoded(encoded) => return Ok(encoded.clone()),
@@ -78,7 +81,7 @@ impl EventBatch {
         }
         let encoded = builder.finish();
         if encoded.len() <= self.weight_bytes {
-            // A reader that was faster has set the same bytes.
+            // If another reader has filled the cache first, it stored the same bytes.
             let _ = cell.set(encoded.clone());
         }
         Ok(encoded)
@@ -95,7 +98,7 @@ fn previous(
     }
     match history.value_at(&event.key, Revision(revision.0 - 1)) {
         Ok(value) => Ok(value),
-        // Compat: etcd leaves the previous value out when it cannot be had any more.
+        // Compat: etcd omits the previous value if it has been compacted.
         Err(ReadError::Compacted { .. }) => Ok(None),
         Err(error) => Err(error),
     }
@@ -108,24 +111,26 @@ fn kind(kind: EventKind) -> EventType {
     }
 }
 
-/// Names an event: the place of its revision, and its place within the revision.
+/// The position of an event: the index of its revision, and its index within that revision.
 pub(crate) type Pick = (u32, u32);
 
-/// Makes batches of the same revisions for any number of groups.
+/// Builds batches from one list of revisions for any number of groups.
 pub(crate) struct Encoder<'a> {
     revisions: &'a [RevisionEvents],
     response_bytes_max: usize,
-    /// Each event as encoded for the first group that wanted it; empty until there is one.
+    /// A cache of encoded events, shared by all groups. It is allocated when the first event is
+    /// encoded.
     encoded: Vec<Vec<Option<EncodedEvents>>>,
 }
 
 impl<'a> Encoder<'a> {
-    /// An encoder of these revisions. Answers end with the revision that reaches the bound.
+    /// Creates an encoder for these revisions. A batch ends with the revision that reaches
+    /// `response_bytes_max`.
     pub(crate) fn new(revisions: &'a [RevisionEvents], response_bytes_max: usize) -> Self {
         Self { revisions, response_bytes_max, encoded: Vec::new() }
     }
 
-    /// The batches of a group that wants the picked events, which are in order.
+    /// Builds the batches for a group from its matching events, which must be in order.
     pub(crate) fn batches(&mut self, picks: &[Pick], prev_kv: bool) -> Vec<Arc<EventBatch>> {
         let mut batches = Vec::new();
         let mut rest = picks;
@@ -137,7 +142,8 @@ impl<'a> Encoder<'a> {
         batches
     }
 
-    /// How many of the picks make one batch: whole revisions, until the bound is reached.
+    /// Returns how many of the events go into the first batch: whole revisions, until the size
+    /// limit is reached.
     fn first_batch_len(&self, picks: &[Pick], prev_kv: bool) -> usize {
         let (mut bytes, mut deletes) = (0, 0);
         for (place, pick) in picks.iter().enumerate() {
@@ -207,7 +213,8 @@ impl<'a> Encoder<'a> {
     }
 }
 
-/// What an event counts for. *Units*: bytes; a guess where the previous value is not read yet.
+/// Returns the accounted size of an event. It is an estimate if the previous value is still to be
+/// read. *Units*: bytes.
 fn weight(event: &Event, prev_kv: bool) -> usize {
     let encoded = EncodedEvents::one_len(kind(event.kind), &event.kv, None);
     match (prev_kv, event.kind) {

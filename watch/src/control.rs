@@ -1,10 +1,10 @@
-//! The requests of one client stream.
+//! Handles the requests of one client stream.
 //!
-//! Invariant: each request owns a permit for its answer until the answer is handed out. A client
-//! that asks and does not read waits here, before its request has any effect, and costs nothing
-//! more.
+//! Invariant: each request holds a permit until its response has been sent. A client that sends
+//! requests without reading responses is blocked here, before its request takes effect, and uses no
+//! further resources.
 //!
-//! It must not know gRPC: the server unwraps requests and checks who may ask.
+//! This module must not know gRPC: the server unwraps and authorizes the requests.
 
 use std::sync::Arc;
 
@@ -20,10 +20,10 @@ use crate::response;
 use crate::stream::Stream;
 use crate::watcher::{Mode, Recheck, Watcher};
 
-/// Takes the requests of a stream. Cloning gives another handle of the same stream.
+/// The request side of a watch stream. Clones refer to the same stream.
 ///
-/// *Cancellation*: a request whose future is dropped before it is ready has no effect.
-/// On a closed stream (its output was dropped) requests do nothing.
+/// *Cancellation*: a request whose future is dropped before it completes has no effect. Requests on
+/// a closed stream (one whose output was dropped) do nothing.
 #[derive(Clone)]
 pub struct WatchControl {
     shared: Arc<SharedHub>,
@@ -35,28 +35,31 @@ impl WatchControl {
         Self { shared, stream }
     }
 
-    /// Creates a watcher. The answer is `created`, or `created` and `canceled` with id -1 and a
-    /// reason; events follow it. Waits while the client has too many answers to read.
+    /// Creates a watcher. The response is `created`, followed by events, or on failure `created`
+    /// and `canceled` with ID -1 and a reason. Waits while the client has too many unread
+    /// responses.
     ///
-    /// # Source
-    /// etcd: id 0 asks for the next free one from 0; start 0 is "from now", a start in the future
-    /// is waited for, one below the compacted revision is canceled after `created`.
+    /// Source: as in etcd, ID 0 requests the next free ID, counting from 0. Start revision 0 means
+    /// "from now", a future start revision is waited for, and a compacted start revision is
+    /// canceled after `created`.
     pub async fn create(&self, request: WatchCreateRequest) {
         self.create_with(request, None).await;
     }
 
-    /// As [`WatchControl::create`], for a watcher that [`crate::Hub::recheck`] asks about later.
+    /// Creates a watcher like [`WatchControl::create`], with a permission check that
+    /// [`crate::Hub::recheck`] can run again later.
     pub async fn create_checked(&self, request: WatchCreateRequest, recheck: Recheck) {
         self.create_with(request, Some(recheck)).await;
     }
 
-    /// Answers a create request that the caller refuses, with the reason as etcd words it.
+    /// Responds to a create request that the caller has rejected. `reason` should use etcd's
+    /// wording.
     pub async fn refuse(&self, reason: impl Into<String>) {
         let Some(permit) = self.permit().await else { return };
         self.push_refusal(permit, reason.into());
     }
 
-    /// Cancels a watcher. An unknown id is not answered (as on etcd).
+    /// Cancels a watcher. An unknown ID gets no response, as in etcd.
     pub async fn cancel(&self, watch_id: i64) {
         let Some(permit) = self.permit().await else { return };
         let mut registry = self.shared.registry.lock();
@@ -70,8 +73,8 @@ impl WatchControl {
         self.stream.wake.notify_one();
     }
 
-    /// Asks for the progress of the whole stream: answered with id -1, behind all queued events,
-    /// and only if every watcher is up to date and has its start behind it.
+    /// Requests a progress notification for the whole stream. It is sent with ID -1 after all
+    /// queued events, and only if every watcher is up to date and has reached its start revision.
     pub async fn progress(&self) {
         let Some(permit) = self.permit().await else { return };
         let registry = self.shared.registry.lock();
@@ -82,11 +85,11 @@ impl WatchControl {
         self.stream.wake.notify_one();
     }
 
-    /// One interval of the periodic progress has passed: watchers that asked for it and had no
-    /// events since the last tick get the revision. The caller keeps the time.
+    /// Sends the periodic progress notification to watchers that requested it and had no events
+    /// since the last tick. The caller runs the timer.
     ///
-    /// # Source
-    /// etcd: every ten minutes, plus up to a tenth of it so that streams do not beat together.
+    /// Source: etcd ticks every ten minutes, plus up to 10% jitter so that streams do not tick
+    /// together.
     pub fn tick_progress(&self) {
         self.shared.tick_progress(&self.stream);
     }
@@ -155,7 +158,7 @@ impl WatchControl {
         self.stream.wake.notify_one();
     }
 
-    /// Room for one answer; `None` when the stream is closed.
+    /// Acquires a permit for one response. Returns `None` if the stream is closed.
     async fn permit(&self) -> Option<SemaphorePermit<'_>> {
         self.stream.requests.acquire().await.ok()
     }

@@ -1,32 +1,33 @@
 //! The hub's counters, for metrics.
 //!
-//! Invariant: gauges return to zero when all streams are closed. They are read without a lock, so
-//! two of them may be of different moments.
+//! Invariant: the gauges return to zero when all streams are closed. The counters are read without
+//! a lock, so they may be from slightly different points in time.
 
 use std::sync::atomic::{AtomicU64, Ordering};
 
-/// What a hub holds and has done.
+/// A snapshot of a hub's gauges and counters.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Counters {
-    /// Open streams.
+    /// The number of open streams.
     pub streams: u64,
-    /// Watchers on them.
+    /// The number of watchers on all streams.
     pub watchers: u64,
-    /// Watchers that read history because they are behind.
+    /// The number of watchers that are behind and read from history.
     pub slow_watchers: u64,
-    /// Events in the streams' queues (shared ones count for each stream).
+    /// The number of events in the streams' queues. A shared event counts once per stream.
     pub pending_events: u64,
-    /// *Units*: bytes that the queues are accounted for (shared events count once).
+    /// The accounted size of all queues. A shared event counts only once. *Units*: bytes.
     pub pending_bytes: u64,
-    /// Events handed to watchers so far.
+    /// The total number of events sent to watchers.
     pub events_total: u64,
-    /// How often a full queue made a stream fall behind so far.
+    /// The number of times that a full queue made a stream fall behind.
     pub overflows_total: u64,
-    /// How often the published revisions jumped so far: installed snapshots and missed batches.
+    /// The number of times that the published revision skipped ahead, because of an installed
+    /// snapshot or a missed batch.
     pub jumps_total: u64,
 }
 
-/// The numbers while they change.
+/// The atomic counters that the hub updates.
 #[derive(Debug, Default)]
 pub(crate) struct Live {
     pub(crate) streams: Number,
@@ -54,7 +55,7 @@ impl Live {
     }
 }
 
-/// One of them.
+/// One atomic counter or gauge.
 #[derive(Debug, Default)]
 pub(crate) struct Number(AtomicU64);
 

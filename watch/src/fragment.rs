@@ -1,15 +1,15 @@
-//! Splits encoded events into pieces below a byte bound, at the borders of events.
+//! Splits encoded events into fragments below a size limit, at event boundaries.
 //!
-//! Invariant: the pieces joined are the whole, and each holds at least one event. Splitting shares
-//! the bytes. It only reads lengths; what an event holds is not its business.
+//! Invariant: the concatenated fragments equal the input, and each has at least one event.
+//! Fragments share the input's memory. This module reads only the lengths of events, not their
+//! contents.
 
 use bytes::Buf;
 use proto::spliced::EncodedEvents;
 
-/// The pieces of `events`, each below `bytes_max` unless it is a single event.
+/// Splits `events` into fragments, each smaller than `bytes_max` unless it is a single event.
 ///
-/// # Source
-/// etcd: a piece ends before the event with which it would reach the bound.
+/// Source: as in etcd, a fragment ends before the event that would make it reach the limit.
 pub(crate) fn fragments(events: &EncodedEvents, bytes_max: usize) -> Vec<EncodedEvents> {
     let whole = &events.bytes;
     if whole.len() < bytes_max {
@@ -28,7 +28,7 @@ pub(crate) fn fragments(events: &EncodedEvents, bytes_max: usize) -> Vec<Encoded
     pieces
 }
 
-/// The length of the first event with its tag, in bytes.
+/// Returns the length in bytes of the first event, including its tag.
 fn event_len(encoded: &[u8]) -> usize {
     let mut rest = encoded;
     rest.advance(1); // The tag of field 11 is one byte.
@@ -48,7 +48,7 @@ fn varint(bytes: &mut &[u8]) -> usize {
     usize::try_from(value).expect("an event that is in memory has a length that fits")
 }
 
-/// Joins pieces again, for tests.
+/// Concatenates fragments, for tests.
 #[cfg(test)]
 fn joined(pieces: &[EncodedEvents]) -> bytes::Bytes {
     pieces.iter().flat_map(|piece| piece.bytes.to_vec()).collect()

@@ -1,8 +1,9 @@
-//! Watchers with equal interests, over all streams: what is matched and encoded once for all.
+//! Groups watchers with equal interests across all streams, so that events are matched and encoded
+//! once per group.
 //!
-//! Invariants: a group has at least one subscribed stream, and is in the index exactly while it
-//! exists; a stream is subscribed exactly while it has live watchers of that interest. Ids are
-//! never used again, slots are. `picked` is empty outside of one publish.
+//! Invariants: a group has at least one subscribed stream, and is in the index exactly as long as
+//! it exists. A stream is subscribed exactly as long as it has live watchers with that interest.
+//! Group IDs are never reused, but slots are. `picked` is empty except during a publish.
 
 use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
@@ -16,10 +17,10 @@ use crate::interval::GroupSlot;
 use crate::stream::{Stream, StreamId};
 use crate::watcher::GroupId;
 
-/// Room for picks that a group keeps between two publishes.
+/// The largest capacity of its `picked` list that a group keeps allocated between publishes.
 const PICKS_KEPT: usize = 16;
 
-/// Equal interests and the streams that want them.
+/// One interest and the streams that subscribe to it.
 pub(crate) struct Group {
     pub(crate) id: GroupId,
     pub(crate) interest: Arc<Interest>,
@@ -38,7 +39,7 @@ pub(crate) struct Groups {
 }
 
 impl Groups {
-    /// Subscribes a stream, which may be subscribed already.
+    /// Subscribes a stream to the group for `interest`. The stream may already be subscribed.
     pub(crate) fn join(&mut self, interest: &Arc<Interest>, stream: &Arc<Stream>) -> GroupId {
         let slot = match self.by_interest.get(interest) {
             Some(slot) => *slot,
@@ -49,7 +50,7 @@ impl Groups {
         group.id
     }
 
-    /// Ends a stream's subscription, and the group with its last one.
+    /// Unsubscribes a stream, and removes the group if that was its last stream.
     pub(crate) fn leave(&mut self, id: GroupId, stream: StreamId) {
         let Some(group) = self.slots[id.slot as usize].as_mut() else { return };
         if group.id != id {
@@ -65,7 +66,8 @@ impl Groups {
         }
     }
 
-    /// Calls `deliver` for each group that wants some of the events, with those it wants, in order.
+    /// Calls `deliver` for each group that matches any of the events, passing the matching events
+    /// in order.
     pub(crate) fn matching(
         &mut self,
         revisions: &[RevisionEvents],

@@ -1,26 +1,27 @@
-//! What the hub asks of the state: revisions, past events, past values.
+//! The hub's interface to the store: revisions, past events and past values.
 //!
-//! Invariant: whatever was given to [`crate::Hub::publish`] is visible here before. Reads are
-//! small: [`crate::Limits`] bounds the revisions and bytes of one.
+//! Invariant: every revision passed to [`crate::Hub::publish`] is already visible here. Reads are
+//! small, because [`crate::Limits`] bounds the revisions and bytes of each read.
 
 use bytes::Bytes;
 use store::{EventLimits, ReadError, Reader, Revision, RevisionEvents};
 
-/// The past, at whose end the hub goes on.
+/// Read access to past revisions, for watchers that are behind and for previous values.
 pub trait History: Send + Sync {
-    /// The current revision.
+    /// Returns the current revision.
     fn revision(&self) -> Revision;
 
-    /// The revision below which history is gone; events at it are still there.
+    /// Returns the compacted revision. Events below it are gone, but events at it are still
+    /// available.
     fn compacted_revision(&self) -> Revision;
 
-    /// What happened in `from..=to`, as far as the limits allow: at least one revision, if any.
+    /// Returns the events of revisions `from..=to` up to the limits, but at least one revision if
+    /// any exists.
     ///
-    /// # Shape
-    /// Rising revisions, each whole. The caller goes on after the last one.
+    /// *Shape*: complete revisions in ascending order. The caller continues after the last one.
     ///
-    /// # Errors
-    /// [`ReadError::Compacted`] when `from` is below the compacted revision; storage errors.
+    /// *Errors*: [`ReadError::Compacted`] if `from` is below the compacted revision, and storage
+    /// errors.
     fn events(
         &self,
         from: Revision,
@@ -28,10 +29,10 @@ pub trait History: Send + Sync {
         limits: EventLimits,
     ) -> Result<Vec<RevisionEvents>, ReadError>;
 
-    /// The encoded `KeyValue` of a key as of a revision; `None` when there was none.
+    /// Returns the encoded `KeyValue` of a key at a revision, or `None` if the key did not exist
+    /// then.
     ///
-    /// # Errors
-    /// [`ReadError::Compacted`] when the revision is gone; storage errors.
+    /// *Errors*: [`ReadError::Compacted`] if the revision is compacted, and storage errors.
     fn value_at(&self, key: &[u8], revision: Revision) -> Result<Option<Bytes>, ReadError>;
 }
 

@@ -1,13 +1,15 @@
 //! Distributes applied events to watchers.
 //!
-//! Invariants
-//! - `published` never falls; a watcher that is live hears every later revision it wants.
-//! - Published ≤ applied: history shows a revision before it is published here.
-//! - One publish is atomic to joins: a watcher becomes live before it or after it, never within.
-//! - The work of a publish is bounded by its events, the groups they hit and those groups' streams;
-//!   it waits for no client and reads no history.
+//! Invariants:
+//! - `published` never decreases, and a live watcher receives every later revision that matches it.
+//! - Published ≤ applied: a revision is visible in history before it is published here.
+//! - A publish is atomic: a watcher becomes live before or after it, never during it.
+//! - The cost of a publish is bounded by its events, the matching groups and their streams. It
+//!   never waits for a client or reads history.
 //!
-//! It must not know how answers are read, only that a full queue makes its stream fall behind.
+//!
+//! The hub must not know how responses are read, only that a full queue makes its stream fall
+//! behind.
 
 use std::sync::Arc;
 
@@ -24,16 +26,16 @@ use crate::scan::Scanner;
 use crate::stream::Stream;
 use crate::watcher::{Recheck, Serial};
 
-/// Sends applied events to watchers. Cloning gives another handle of the same hub.
+/// Sends applied events to watchers. Clones refer to the same hub.
 #[derive(Clone)]
 pub struct Hub {
     pub(crate) shared: Arc<SharedHub>,
 }
 
 impl Hub {
-    /// A hub without streams, whose next revision is the one after history's current.
+    /// Creates a hub without streams, which starts publishing after history's current revision.
     ///
-    /// *Shape*: batches that history showed already are skipped when they are published late.
+    /// *Shape*: a revision that was already in history is skipped if it is published later.
     pub fn new(history: Arc<dyn History>, limits: Limits) -> Self {
         limits.assert_sound();
         let registry = Registry::new(history.revision());
@@ -49,11 +51,12 @@ impl Hub {
         }
     }
 
-    /// Sends the changes of one applied entry to the watchers. The apply task calls it in order,
-    /// after the state shows the entry and before its replies wake. Never waits for a client.
+    /// Sends the changes of one applied entry to the watchers. The apply task calls this in log
+    /// order, after the entry is visible in the store and before its clients are notified. Never
+    /// waits for a client.
     ///
-    /// *Shape*: revisions rise by one. Known ones are skipped; after a gap all watchers read
-    /// history.
+    /// *Shape*: the revisions are consecutive. Revisions that were already published are skipped.
+    /// After a gap, all watchers catch up from history.
     pub fn publish(&self, events: &[RevisionEvents]) {
         let Some(newest) = events.last() else { return };
         let applied = self.shared.history.revision();
@@ -74,11 +77,11 @@ impl Hub {
         registry.release_future();
     }
 
-    /// The state was replaced by a newer one, up to `revision`, whose events were not published.
-    /// All watchers read history from where they were; those whose start is still ahead stay
-    /// silent.
+    /// Notifies the hub that a snapshot advanced the state to `revision` without publishing events.
+    /// All watchers catch up from history, except watchers whose start revision is still in the
+    /// future.
     ///
-    /// *Shape*: a revision that was published already changes nothing.
+    /// *Shape*: a revision that was already published has no effect.
     pub fn installed(&self, revision: Revision) {
         let applied = self.shared.history.revision();
         assert!(revision <= applied, "installed {revision} > applied {applied}");
@@ -89,8 +92,8 @@ impl Hub {
         }
     }
 
-    /// Opens a stream: requests go into the control, answers come out of the output. Dropping the
-    /// output closes the stream; dropping the control leaves its watchers as they are.
+    /// Opens a stream. Requests go to the control, and responses come from the output. Dropping the
+    /// output closes the stream; dropping the control leaves the watchers running.
     pub fn open_stream(&self) -> (WatchControl, WatchOutput) {
         let mut registry = self.shared.registry.lock();
         let id = registry.next_serial();
@@ -108,8 +111,8 @@ impl Hub {
         self.shared.scanner.wait().await;
     }
 
-    /// Makes one bounded read of history, shared by the streams that are behind. Returns false if
-    /// no stream was waiting.
+    /// Runs one bounded read of history, shared by the streams that are behind. Returns false if no
+    /// stream was waiting.
     ///
     /// *Blocking*: reads the disk, so do not call it on a thread that serves clients.
     pub fn scan_step(&self) -> bool {
@@ -120,25 +123,26 @@ impl Hub {
         self.shared.scanner.step(&*self.shared.history, limits)
     }
 
-    /// The revision up to which events were published.
+    /// Returns the revision up to which events have been published.
     pub fn published(&self) -> Revision {
         self.shared.registry.lock().published
     }
 
-    /// Plain numbers for metrics.
+    /// Returns a snapshot of the counters, for metrics.
     pub fn counters(&self) -> Counters {
         self.shared.counters.snapshot()
     }
 
-    /// Says the periodic progress on all streams at once. Servers spread the load instead, by
-    /// [`WatchControl::tick_progress`] with a jitter of their own.
+    /// Sends periodic progress notifications on all streams at once. Servers instead call
+    /// [`WatchControl::tick_progress`] per stream with jitter, to spread the load.
     pub fn tick_progress(&self) {
         for stream in self.streams() {
             self.shared.tick_progress(&stream);
         }
     }
 
-    /// Asks each watcher's [`Recheck`] again and cancels those that are refused, with its reason.
+    /// Runs each watcher's [`Recheck`] and cancels the watchers that fail it, with the error as the
+    /// cancel reason.
     pub fn recheck(&self) {
         for stream in self.streams() {
             let asked: Vec<(i64, Serial, Recheck)> = {

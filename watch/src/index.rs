@@ -1,7 +1,8 @@
-//! Which groups an event concerns: single keys by hash, ranges by the interval tree.
+//! Finds the groups that watch a key, using a hash map for single keys and an interval tree for
+//! ranges.
 //!
-//! Invariant: a slot is under exactly the span it was inserted with. Nothing iterates the hash map,
-//! so its order is not observable.
+//! Invariant: a slot is stored under exactly the span that it was inserted with. The hash map is
+//! never iterated, so its order is not observable.
 
 use std::collections::HashMap;
 
@@ -10,7 +11,7 @@ use bytes::Bytes;
 use crate::interest::Span;
 use crate::interval::{GroupSlot, IntervalTree};
 
-/// Spans and the slots that stand under them.
+/// An index from key spans to the group slots that watch them.
 #[derive(Default)]
 pub(crate) struct SpanIndex {
     keys: HashMap<Bytes, Vec<GroupSlot>>,
@@ -26,7 +27,7 @@ impl SpanIndex {
         }
     }
 
-    /// Takes away what [`SpanIndex::insert`] added.
+    /// Removes an entry that [`SpanIndex::insert`] added.
     pub(crate) fn remove(&mut self, span: &Span, slot: GroupSlot) {
         match span {
             Span::Key(key) => {
@@ -70,7 +71,8 @@ mod tests {
     }
 
     proptest! {
-        /// Same hits as asking every span, after any insertions and removals.
+        /// The index finds the same slots as a linear search over all spans, after any insertions
+        /// and removals.
         #[test]
         fn index_and_linear_search_agree(
             steps in prop::collection::vec((span(), any::<bool>(), any::<Index>()), 0..80),

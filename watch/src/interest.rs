@@ -10,12 +10,12 @@ use proto::etcdserverpb::watch_create_request::FilterType;
 use proto::status;
 use store::EventKind;
 
-/// Where a range ends. Order: every key is before [`RangeEnd::Unbounded`].
+/// The end of a key range. Order: every key sorts before [`RangeEnd::Unbounded`].
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub(crate) enum RangeEnd {
-    /// Before this key.
+    /// The range ends just before this key.
     Before(Bytes),
-    /// Nowhere.
+    /// The range has no upper bound.
     Unbounded,
 }
 
@@ -29,17 +29,17 @@ impl RangeEnd {
     }
 }
 
-/// The keys of an interest.
+/// The key or key range that a watcher watches.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub(crate) enum Span {
     /// One key.
     Key(Bytes),
-    /// From a key, inclusive, to an end, exclusive.
+    /// A range from an inclusive start key to an exclusive end.
     Range(Bytes, RangeEnd),
 }
 
 impl Span {
-    /// Returns whether the key is one of these keys.
+    /// Returns whether the span contains `key`.
     pub(crate) fn contains(&self, key: &[u8]) -> bool {
         match self {
             Span::Key(own) => own == key,
@@ -48,7 +48,7 @@ impl Span {
     }
 }
 
-/// Keys, kinds and form of the events that a group of watchers receives.
+/// The keys, event types and previous-value option shared by a group of watchers.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub(crate) struct Interest {
     pub(crate) span: Span,
@@ -58,11 +58,10 @@ pub(crate) struct Interest {
 }
 
 impl Interest {
-    /// The interest of a request, or the reason to refuse it.
+    /// Returns the interest of a create request, or the reason for rejecting it.
     ///
-    /// # Source
-    /// etcd: an empty key is the smallest one, `\0` as an end is "no end", unknown filters are
-    /// ignored.
+    /// Source: as in etcd, an empty key means the smallest key, an end of `\0` means no upper
+    /// bound, and unknown filters are ignored.
     pub(crate) fn of(request: &WatchCreateRequest) -> Result<Self, &'static str> {
         if request.start_revision < 0 {
             return Err(status::WATCH_COMPACTED);

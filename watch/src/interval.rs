@@ -1,11 +1,11 @@
-//! Ranges of keys, and which of them hold a key, in O(log n + hits).
+//! An interval tree that finds the key ranges containing a key in O(log n + hits).
 //!
-//! A treap ordered by (start, end). Each node also knows the farthest end below it, so that a
-//! search leaves out subtrees that end before the key. Priorities come from a counter through a
-//! mixing function: deterministic, and as good as random for the shape.
+//! It is a treap ordered by (start, end). Each node also tracks the greatest end in its subtree, so
+//! a search can skip subtrees that end before the key. Priorities come from a hashed counter, which
+//! is deterministic and balances the tree as well as random priorities do.
 //!
-//! Invariants: a node holds at least one slot; no two nodes have equal ranges; `farthest` is the
-//! node with the greatest end of the subtree.
+//! Invariants: a node has at least one slot, no two nodes have the same range, and `farthest` is
+//! the node with the greatest end in the subtree.
 
 use std::cmp::Ordering;
 
@@ -13,7 +13,7 @@ use bytes::Bytes;
 
 use crate::interest::RangeEnd;
 
-/// What the index gives back: the place of a group in its list.
+/// The position of a group in the hub's list of groups, which is the value that the index stores.
 pub(crate) type GroupSlot = u32;
 
 type NodeId = u32;
@@ -29,7 +29,7 @@ struct IntervalNode {
     farthest: NodeId,
 }
 
-/// The set of ranges.
+/// A set of key ranges, each with the group slots that watch it.
 pub(crate) struct IntervalTree {
     nodes: Vec<IntervalNode>,
     free: Vec<NodeId>,
@@ -56,7 +56,7 @@ impl IntervalTree {
         self.root = self.merge(left, right);
     }
 
-    /// Takes `slot` away from the range, and the range away with its last slot.
+    /// Removes `slot` from the range, and removes the range if that was its last slot.
     pub(crate) fn remove(&mut self, start: &Bytes, end: &RangeEnd, slot: GroupSlot) {
         let Some(node) = self.find(start, end) else { return };
         let slots = &mut self.node_mut(node).slots;
@@ -98,7 +98,7 @@ impl IntervalTree {
         None
     }
 
-    /// Cuts the subtree into what is before (start, end) and what is not.
+    /// Splits a subtree into the nodes that sort before (start, end) and the remaining nodes.
     fn split(&mut self, at: NodeId, start: &Bytes, end: &RangeEnd) -> (NodeId, NodeId) {
         if at == NONE {
             return (NONE, NONE);
@@ -116,7 +116,7 @@ impl IntervalTree {
         }
     }
 
-    /// Joins two subtrees, all of `left` being before all of `right`.
+    /// Merges two subtrees. Every node of `left` must sort before every node of `right`.
     fn merge(&mut self, left: NodeId, right: NodeId) -> NodeId {
         if left == NONE || right == NONE {
             return if left == NONE { right } else { left };

@@ -9,20 +9,25 @@
 //!  scan task ──── Hub::scan_step: one read of History for all streams
 //! ```
 //!
-//! Invariants
-//! - Per watcher: revisions strictly rise, none is skipped, none is below its start, and the
-//!   events of a revision arrive together (in one answer, or in fragments of one).
-//! - Published ≤ applied: [`Hub::publish`] asserts that [`History`] already shows the revision.
-//! - Publishing waits for no client: it encodes, pushes onto bounded queues and wakes. A full queue
-//!   is emptied and its watchers get the missing events from [`History`].
-//! - A watcher is exactly one of: *live* (its group pushes to its stream's queue), *behind* (reads
-//!   history; nothing of it is queued), *future* (its start is not reached; nothing is queued).
-//! - Progress is said in the same queue as events, and only while all it speaks for are live.
+//! Invariants:
+//! - For each watcher, revisions strictly increase, none is skipped, and none is below its start.
+//!   The events of a revision arrive together, in one response or in its fragments.
+//! - Published ≤ applied: [`Hub::publish`] asserts that the revision is already in [`History`].
+//! - Publishing never waits for a client: it encodes events, pushes them onto bounded queues and
+//!   wakes the readers. A full queue is emptied, and its watchers get the missing events from
+//!   [`History`].
+//! - A watcher is in exactly one mode: *live* (its group pushes to its stream's queue), *behind*
+//!   (it reads history and has nothing queued), or *future* (its start revision is not reached and
+//!   it has nothing queued).
+//! - Progress notifications use the same queue as events, and are sent only while all the watchers
+//!   that they cover are live.
 //!
-//! Locks: the hub's before a stream's, never two streams' at once, none across an await, and no
-//! history read under either.
 //!
-//! It must not know clocks (the caller ticks), runtimes, gRPC, Raft, or who a client is.
+//! Locks: take the hub's lock before a stream's lock, and never hold two stream locks at once. No
+//! lock is held across an await or a history read.
+//!
+//! This crate must not know clocks (the caller drives the ticks), runtimes, gRPC, Raft, or the
+//! identity of a client.
 
 mod batch;
 mod control;

@@ -1,58 +1,64 @@
-//! Every bound of this room, in one place.
+//! The limits of this crate, in one place.
 //!
-//! Invariant: whatever clients do, a stream holds at most `queue_bytes_max` of queued events (or
-//! one batch, when that alone is larger), `control_responses_max` answers to requests, and one
-//! round's worth of history and of responses.
+//! Invariant: whatever its client does, a stream holds at most `queue_bytes_max` of queued events
+//! (or a single larger batch), `control_responses_max` responses to requests, and the history and
+//! responses of one catch-up round.
 
-/// What a hub and its streams may hold and do in one go.
+/// Limits on the memory and the work per step of a hub and its streams.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Limits {
-    /// Watchers on one stream; one more is created and canceled at once.
+    /// The maximum number of watchers on one stream. A further create request gets a response that
+    /// is both created and canceled.
     pub watchers_per_stream_max: usize,
-    /// *Units*: bytes of queued events per stream, bookkeeping included. Beyond it the stream's
-    /// watchers fall behind and read history.
+    /// The maximum size of the queued events per stream, including overhead. Beyond it, the
+    /// stream's watchers fall behind and read history. *Units*: bytes.
     pub queue_bytes_max: usize,
-    /// Queued batches of events and periodic progress per stream; beyond it as above.
+    /// The maximum number of queued event batches and periodic progress notifications per stream.
+    /// Beyond it, the stream's watchers fall behind.
     pub queue_items_max: usize,
-    /// *Units*: bytes queued over all streams (shared events count once). Beyond it, a stream
-    /// that does not keep up falls behind although its own queue has room.
+    /// The maximum size queued across all streams, counting shared events once. Beyond it, a slow
+    /// stream falls behind even if its own queue is not full. *Units*: bytes.
     pub hub_queue_bytes_max: usize,
-    /// Answers to requests that wait for a client to read; beyond it, its requests wait.
+    /// The maximum number of unread responses to requests per stream. Beyond it, further requests
+    /// wait.
     pub control_responses_max: usize,
-    /// Revisions of one read of history, and of one round. Source: etcd sends at most 1000 at once.
+    /// The maximum number of revisions per history read and per catch-up round. Source: etcd sends
+    /// at most 1000 at once.
     pub catch_up_revisions_max: usize,
-    /// *Units*: bytes of one read of history, and of the responses of one round.
+    /// The maximum size of one history read, and of the responses of one catch-up round. *Units*:
+    /// bytes.
     pub catch_up_bytes_max: usize,
-    /// Watchers of one stream that share a round.
+    /// The maximum number of a stream's watchers in one catch-up round.
     pub catch_up_watchers_max: usize,
-    /// *Units*: bytes of events after which an answer ends with its current revision.
+    /// The size of events after which a response ends with its current revision. *Units*: bytes.
     pub response_bytes_max: usize,
-    /// *Units*: bytes of an answer beyond which it is split, for watchers that ask for it.
-    /// Source: etcd uses its largest request plus 512 KiB.
+    /// The size above which a response is split, for watchers that requested fragments. *Units*:
+    /// bytes. Source: etcd uses its maximum request size plus 512 KiB.
     pub fragment_bytes_max: usize,
 }
 
 const KIB: usize = 1024;
 const MIB: usize = 1024 * KIB;
 
-/// What a queued batch costs besides its bytes. *Units*: bytes.
+/// The accounted overhead of a queued batch, in addition to its events. *Units*: bytes.
 pub(crate) const BATCH_OVERHEAD_BYTES: usize = 256;
 
-/// What is set aside for the previous value of a put, on top of the size of the new one.
+/// The bytes reserved for the previous value of a put, in addition to the size of the new value.
 pub(crate) const PREVIOUS_OF_PUT_BYTES: usize = 256;
 
-/// What is set aside for the previous value of a delete, whose size is not known until it is read.
+/// The bytes reserved for the previous value of a delete, whose size is unknown until it is read.
 pub(crate) const PREVIOUS_OF_DELETE_BYTES: usize = 4 * KIB;
 
-/// Deletes with previous values after which an answer ends with its current revision.
+/// The number of deletes with previous values after which a response ends with its current
+/// revision.
 pub(crate) const DELETES_WITH_PREVIOUS_MAX: usize = 32;
 
-/// Watchers of a closing stream that leave the hub under one lock, so that publishing gets its
-/// turn.
+/// The number of watchers that a closing stream removes per lock acquisition, so that publishing is
+/// not blocked for long.
 pub(crate) const CLOSE_SLICE: usize = 256;
 
-/// Reads after which a scan returns what it has found, so that the other watchers of its stream get
-/// a round.
+/// The number of reads after which a scan returns its partial result, so that the other watchers of
+/// its stream get a round.
 pub(crate) const SCAN_READS_MAX: usize = 64;
 
 const QUEUE_BYTES_DEFAULT: usize = 128 * MIB;
@@ -63,7 +69,8 @@ const _: () = assert!(RESPONSE_BYTES_DEFAULT < QUEUE_BYTES_DEFAULT);
 const _: () = assert!(RESPONSE_BYTES_DEFAULT < FRAGMENT_BYTES_DEFAULT);
 
 impl Limits {
-    /// Bounds of zero would let nothing through: a mistake of the caller, found at the start.
+    /// Panics if a limit is zero. Such a limit would block all progress, so the caller's mistake is
+    /// caught at startup.
     pub(crate) fn assert_sound(&self) {
         let rounds = [
             self.catch_up_revisions_max,

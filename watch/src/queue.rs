@@ -1,9 +1,9 @@
-//! A stream's queue of outgoing items, with its accounting.
+//! A stream's queue of outgoing items, with its size accounting.
 //!
-//! Invariants: `bytes` and `counted` are the sums over the items; the hub's gauges move with them
-//! and are given back when the queue goes. Answers to requests are not counted here: each owns a
-//! permit of the stream's semaphore until it leaves the queue, and waiting for one slows the client
-//! alone.
+//! Invariants: `bytes` and `counted` are the sums over the items. The hub's gauges change with
+//! them, and are reduced when the queue is dropped. Responses to requests are not counted here:
+//! each holds a permit of the stream's semaphore until it leaves the queue, and waiting for a
+//! permit slows only that client.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -17,19 +17,19 @@ use crate::counters;
 use crate::limits::Limits;
 use crate::watcher::{GroupId, Serial};
 
-/// One thing to hand out.
+/// An item waiting to be sent to the client.
 pub(crate) enum Item {
-    /// The answer to a request.
+    /// The response to a request.
     Answer(WatchResponse),
-    /// The answer that announces a watcher.
+    /// The `created` response that announces a watcher.
     Created(WatchResponse, Serial),
-    /// Something the hub decided; at most one per watcher.
+    /// A cancellation initiated by the hub. There is at most one per watcher.
     Notice(WatchResponse),
     /// Events for the live watchers of a group.
     Events(GroupId, Arc<EventBatch>),
-    /// A requested progress, for the whole stream.
+    /// A progress notification for the whole stream, which the client requested.
     StreamProgress(Revision),
-    /// A periodic progress, for one watcher.
+    /// A periodic progress notification for one watcher.
     WatcherProgress(i64, Serial, Revision),
 }
 
@@ -65,12 +65,14 @@ pub(crate) struct Queue {
 }
 
 impl Queue {
-    /// An empty queue. `requests` gets a permit back for each answer that leaves.
+    /// Creates an empty queue. A permit is returned to `requests` for each response that leaves the
+    /// queue.
     pub(crate) fn new(requests: Arc<Semaphore>, counters: Arc<counters::Live>) -> Self {
         Self { items: VecDeque::new(), counted: 0, bytes: 0, requests, counters }
     }
 
-    /// Appends. Says whether the queue was empty, so that its reader may sleep.
+    /// Appends an item. Returns whether the queue was empty, in which case its reader may need
+    /// waking.
     pub(crate) fn push(&mut self, item: Item) -> bool {
         let weight = item.weight();
         self.counted += weight.items;
@@ -83,7 +85,7 @@ impl Queue {
         self.items.len() == 1
     }
 
-    /// Takes the oldest item.
+    /// Removes and returns the oldest item.
     pub(crate) fn pop(&mut self) -> Option<Item> {
         let item = self.items.pop_front()?;
         self.forget(&item);
@@ -93,7 +95,8 @@ impl Queue {
         Some(item)
     }
 
-    /// Takes the oldest item if it has events for this group, and no more than so many bytes.
+    /// Removes and returns the oldest item if it is a batch for `group` of at most `bytes_max`
+    /// bytes.
     pub(crate) fn pop_events(
         &mut self,
         group: GroupId,
@@ -109,17 +112,18 @@ impl Queue {
         }
     }
 
-    /// Takes all items, in order. Those that stay are pushed again with [`Queue::restore`].
+    /// Removes all items, in order. The caller puts back the items to keep with [`Queue::restore`].
     pub(crate) fn drain(&mut self) -> Vec<Item> {
         self.items.drain(..).collect::<Vec<_>>()
     }
 
-    /// Puts an item back that [`Queue::drain`] took; its accounting never changed.
+    /// Puts back an item that [`Queue::drain`] removed. The item is still accounted for.
     pub(crate) fn restore(&mut self, item: Item) {
         self.items.push_back(item);
     }
 
-    /// Drops an item that [`Queue::drain`] took.
+    /// Releases the accounting and permit of an item that was removed from the queue, for example
+    /// by [`Queue::drain`].
     pub(crate) fn forget(&mut self, item: &Item) {
         let weight = item.weight();
         self.counted -= weight.items;
@@ -133,12 +137,12 @@ impl Queue {
         }
     }
 
-    /// Nothing waits.
     pub(crate) fn is_empty(&self) -> bool {
         self.items.is_empty()
     }
 
-    /// Whether `bytes` more would pass a bound. What is alone in the queue never does.
+    /// Returns whether adding `bytes` would exceed a limit. A queue without counted items always
+    /// accepts one, however large.
     pub(crate) fn is_full_for(&self, bytes: usize, limits: &Limits) -> bool {
         let hub_bytes = usize::try_from(self.counters.pending_bytes.get()).unwrap_or(usize::MAX);
         self.counted > 0

@@ -19,7 +19,7 @@ use crate::scan::Scanner;
 use crate::stream::{Push, Stream, StreamId, StreamState};
 use crate::watcher::{GroupId, Mode, Serial, Watcher};
 
-/// What the hub, its streams' controls and their outputs share.
+/// The state shared by the hub and by the controls and outputs of its streams.
 pub(crate) struct SharedHub {
     pub(crate) history: Arc<dyn History>,
     pub(crate) limits: Limits,
@@ -28,12 +28,12 @@ pub(crate) struct SharedHub {
     pub(crate) scanner: Scanner,
 }
 
-/// What the hub's lock guards.
+/// The state protected by the hub's lock.
 pub(crate) struct Registry {
     pub(crate) published: Revision,
     groups: Groups,
     pub(crate) streams: BTreeMap<StreamId, Arc<Stream>>,
-    /// Watchers whose start is not reached, by start.
+    /// The watchers with a future start revision, ordered by that revision.
     future: BTreeMap<(Revision, Serial), (Arc<Stream>, i64)>,
     serials: u64,
 }
@@ -46,7 +46,7 @@ impl SharedHub {
         stream.wake.notify_one();
     }
 
-    /// Cancels a watcher because its client may not see it any more.
+    /// Cancels a watcher whose client has lost permission to read its keys.
     pub(crate) fn revoke(&self, stream: &Arc<Stream>, id: i64, serial: Serial, reason: String) {
         let mut registry = self.registry.lock();
         let mut state = stream.state.lock();
@@ -54,7 +54,8 @@ impl SharedHub {
             return;
         }
         registry.remove(stream, &mut state, id);
-        // Its queued events are gone; a queued progress would claim that it had them.
+        // The watcher's queued events will not be delivered, so a queued progress notification
+        // would wrongly claim that they were.
         state.drop_progress();
         let notice = response::canceled(id, reason, registry.published);
         state.queue.push(Item::Notice(notice));
@@ -62,7 +63,8 @@ impl SharedHub {
         stream.wake.notify_one();
     }
 
-    /// Removes a stream and all it has, in slices so that publishing gets its turn.
+    /// Removes a stream with its watchers and queue. It works in chunks, so that it does not block
+    /// publishing for long.
     pub(crate) fn close(&self, stream: &Arc<Stream>) {
         self.registry.lock().streams.remove(&stream.id);
         stream.state.lock().closed = true;
@@ -95,13 +97,13 @@ impl Registry {
         }
     }
 
-    /// A number that was never given before.
+    /// Returns a new unique serial number.
     pub(crate) fn next_serial(&mut self) -> u64 {
         self.serials += 1;
         self.serials
     }
 
-    /// Adds a watcher in the mode that its `next` asks for.
+    /// Adds a watcher as behind, live or future, depending on its `next` revision.
     pub(crate) fn add(
         &mut self,
         stream: &Arc<Stream>,
@@ -138,7 +140,7 @@ impl Registry {
         state.go_live(id, group, next);
     }
 
-    /// Puts a live watcher behind, from `next` on.
+    /// Marks a live watcher as behind, starting at revision `next`.
     pub(crate) fn demote(
         &mut self,
         stream: &Stream,

@@ -1,12 +1,12 @@
-//! The kinds of answers a stream gives, as messages.
+//! Constructors for the kinds of watch response.
 //!
-//! Invariant: the header carries the revision only; ids and term are the server's.
+//! Invariant: the header contains only the revision. The server fills in the IDs and the term.
 
 use proto::etcdserverpb::ResponseHeader;
 use proto::spliced::{EncodedEvents, WatchResponse};
 use store::Revision;
 
-/// The id that stands for no watcher, or for all of a stream. Source: etcd.
+/// The watch ID that means no watcher, or all watchers of a stream. Source: etcd.
 pub(crate) const NO_WATCHER: i64 = -1;
 
 fn empty(watch_id: i64, revision: Revision) -> WatchResponse {
@@ -14,12 +14,12 @@ fn empty(watch_id: i64, revision: Revision) -> WatchResponse {
     WatchResponse { header, watch_id, ..WatchResponse::default() }
 }
 
-/// A watcher was created.
+/// Returns the response that confirms a new watcher.
 pub(crate) fn created(watch_id: i64, revision: Revision) -> WatchResponse {
     WatchResponse { created: true, ..empty(watch_id, revision) }
 }
 
-/// A watcher did not come into being.
+/// Returns the response to a rejected create request.
 pub(crate) fn refused(reason: String, revision: Revision) -> WatchResponse {
     WatchResponse {
         created: true,
@@ -29,12 +29,14 @@ pub(crate) fn refused(reason: String, revision: Revision) -> WatchResponse {
     }
 }
 
-/// A watcher was canceled; the reason is empty when its client asked for it.
+/// Returns the response for a canceled watcher. The reason is empty if the client requested the
+/// cancellation.
 pub(crate) fn canceled(watch_id: i64, reason: String, revision: Revision) -> WatchResponse {
     WatchResponse { canceled: true, cancel_reason: reason, ..empty(watch_id, revision) }
 }
 
-/// A watcher needs history that is compacted. Compat: etcd gives no reason and revision 0.
+/// Returns the response that cancels a watcher whose next revision is compacted. Compat: etcd sends
+/// no reason, and header revision 0.
 pub(crate) fn compacted(watch_id: i64, compact_revision: Revision) -> WatchResponse {
     WatchResponse {
         canceled: true,
@@ -43,12 +45,12 @@ pub(crate) fn compacted(watch_id: i64, compact_revision: Revision) -> WatchRespo
     }
 }
 
-/// All events up to the revision were sent.
+/// Returns a progress notification, which means that all events up to `revision` have been sent.
 pub(crate) fn progress(watch_id: i64, revision: Revision) -> WatchResponse {
     empty(watch_id, revision)
 }
 
-/// Events of a watcher.
+/// Returns a response with events for a watcher.
 pub(crate) fn events(
     watch_id: i64,
     revision: Revision,

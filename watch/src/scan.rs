@@ -1,14 +1,15 @@
 //! Reads history once for all streams that are behind.
 //!
 //! A stream submits a [`Scan`]: a range of revisions and the keys that it watches. Each
-//! [`Scanner::step`] makes one bounded read and advances every scan whose position lies in it.
-//! Scans that reach the same position stay together from then on.
+//! [`Scanner::step`] makes one bounded read and advances every scan whose position lies within that
+//! read. Scans that reach the same position stay together from then on.
 //!
-//! Invariants
+//! Invariants:
 //! - A scan's result has every revision from its start to [`ScanResult::covered`] that changes one
-//!   of its keys, whole and in order.
-//! - A scan holds at most one read's worth of revisions, and every scan gets a turn.
+//!   of its keys, complete and in order.
+//! - A scan holds at most as many revisions as one read returns, and no scan is starved.
 //! - No lock is held while history is read.
+//!
 //!
 //! Must not know: watchers, queues, or the thread that runs the steps.
 
@@ -25,7 +26,7 @@ use crate::limits::SCAN_READS_MAX;
 /// The result of a scan, or the storage error that ended it.
 pub(crate) type ScanOutcome = Result<ScanResult, Arc<ReadError>>;
 
-/// What a scan has found.
+/// The revisions that a scan has found.
 pub(crate) struct ScanResult {
     /// The revisions that change a watched key, with all their events.
     pub(crate) revisions: Vec<RevisionEvents>,
@@ -103,7 +104,8 @@ impl Scanner {
                     advanced.extend(scan.advance(&chunk, limits));
                 }
             }
-            // The streams find out which of their watchers the compaction has overtaken.
+            // Finish the scans that are below the compacted revision. Each stream then determines
+            // which of its watchers to cancel.
             Err(ReadError::Compacted { compact_revision }) => {
                 scans.extract_if(.., |scan| scan.next < compact_revision).for_each(Scan::finish);
             }
@@ -169,12 +171,13 @@ impl Scan {
     }
 }
 
-/// The revisions of one read, indexed by key, so that a scan of quiet keys costs a binary search.
+/// The revisions of one read, indexed by key, so that a scan for unchanged keys costs only a binary
+/// search.
 struct Chunk<'a> {
     revisions: &'a [RevisionEvents],
     /// The last revision that the read covers.
     last: Revision,
-    /// The bytes of each revision.
+    /// The size of each revision, in bytes.
     sizes: Vec<usize>,
     /// The key of each event with the position of its revision, sorted.
     keys: Vec<(&'a [u8], usize)>,

@@ -1,14 +1,16 @@
-//! The watchers of one client stream and what waits to be handed to it.
+//! The watchers of one client stream, and the items waiting to be sent on it.
 //!
-//! Invariants
-//! - A watcher that is not live has nothing queued: falling behind empties the queue of events.
-//! - A queued progress is preceded by all events it speaks of: what removes events from the queue
-//!   removes progress too.
-//! - `subscriptions` lists the live watchers, `behind` every announced watcher that is behind (and
-//!   stale names, which are skipped), `not_live` counts those of the other modes.
+//! Invariants:
+//! - A watcher that is not live has nothing queued: falling behind removes all events from the
+//!   queue.
+//! - A queued progress notification is preceded by all the events that it covers, so removing
+//!   events from the queue also removes progress notifications.
+//! - `subscriptions` lists the live watchers. `behind` lists every announced watcher that is
+//!   behind, plus stale entries that are skipped. `not_live` counts the watchers that are not live.
 //!
-//! It must not know the hub: a caller that changes subscriptions holds the hub's lock and updates
-//! the groups.
+//!
+//! This module must not know the hub: a caller that changes subscriptions holds the hub's lock and
+//! updates the groups.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
@@ -34,11 +36,11 @@ pub(crate) struct Stream {
     pub(crate) state: Mutex<StreamState>,
     /// Wakes the output when there is something to send.
     pub(crate) wake: Notify,
-    /// Room for answers to requests.
+    /// Permits that limit the number of unread responses to requests.
     pub(crate) requests: Arc<Semaphore>,
 }
 
-/// What a stream's lock guards.
+/// The state protected by a stream's lock.
 pub(crate) struct StreamState {
     pub(crate) queue: Queue,
     pub(crate) watchers: BTreeMap<i64, Watcher>,
@@ -46,21 +48,22 @@ pub(crate) struct StreamState {
     pub(crate) behind: VecDeque<(i64, Serial)>,
     pub(crate) closed: bool,
     not_live: usize,
-    /// No watcher's asked start is above this; recomputed when it stands in the way.
+    /// An upper bound on the watchers' requested start revisions. It is recomputed when it would
+    /// block a progress notification.
     start_max: Revision,
     next_id: i64,
     counters: Arc<counters::Live>,
 }
 
-/// What the output does next.
+/// The next action of a stream's output.
 pub(crate) enum OutputStep {
-    /// Hand this out.
+    /// Send this response.
     Answer(WatchResponse),
-    /// Hand the batches, together, to these watchers: (id, wants fragments).
+    /// Send the batches as one response to each of these watchers, given as (ID, wants fragments).
     Deliver(Vec<(i64, bool)>, Vec<Arc<EventBatch>>),
-    /// Read history for those that are behind.
+    /// Read history for the watchers that are behind.
     CatchUp,
-    /// Wait.
+    /// Wait, because there is nothing to send.
     Nothing,
 }
 
@@ -69,22 +72,22 @@ pub(crate) enum OutputStep {
 pub(crate) enum Turn {
     HistoryFirst,
     QueueFirst,
-    /// A round is open already.
+    /// Use only the queue, because a catch-up round is already open.
     QueueOnly,
 }
 
 /// The result of pushing a batch.
 pub(crate) enum Push {
-    /// It is queued, and the output may sleep.
+    /// The batch was queued first in line, so the output must be woken.
     Wake,
-    /// It is queued behind others, or no watcher wants it any more.
+    /// No wake-up is needed: the batch was queued behind other items, or no watcher wants it.
     Quiet,
-    /// It does not fit: the stream has to fall behind.
+    /// The batch does not fit, so the stream must fall behind.
     Full,
 }
 
 impl Stream {
-    /// A stream without watchers.
+    /// Creates a stream without watchers.
     pub(crate) fn new(id: StreamId, limits: &Limits, counters: &Arc<counters::Live>) -> Self {
         let requests = Arc::new(Semaphore::new(limits.control_responses_max));
         let state = StreamState {
@@ -103,7 +106,8 @@ impl Stream {
 }
 
 impl StreamState {
-    /// The id for a new watcher: the asked one, or for 0 the next that is free.
+    /// Returns the ID for a new watcher: the requested ID, or the next free ID if 0 was requested.
+    /// Returns `None` if the requested ID is in use.
     pub(crate) fn free_id(&mut self, asked: i64) -> Option<i64> {
         if asked != 0 {
             return (!self.watchers.contains_key(&asked)).then_some(asked);
@@ -140,7 +144,8 @@ impl StreamState {
         self.subscriptions.entry(group).or_default().insert(id);
     }
 
-    /// Makes a watcher behind that was waiting for its start.
+    /// Moves a watcher whose start revision has arrived from the future mode to the behind mode.
+    /// Returns whether it did so.
     pub(crate) fn start_is_near(&mut self, id: i64, serial: Serial) -> bool {
         let Some(watcher) = self.watchers.get_mut(&id) else { return false };
         if watcher.serial != serial || watcher.mode != Mode::Future {
@@ -154,7 +159,8 @@ impl StreamState {
         true
     }
 
-    /// Takes a live watcher out of its subscription. Gives the group when that was its last here.
+    /// Removes a live watcher from its subscription. Returns the group if this was the stream's
+    /// last watcher in it.
     pub(crate) fn unsubscribe(&mut self, id: i64, group: GroupId) -> Option<GroupId> {
         let ids = self.subscriptions.get_mut(&group)?;
         ids.remove(&id);
@@ -165,8 +171,8 @@ impl StreamState {
         Some(group)
     }
 
-    /// Puts a live watcher behind, from `next` on. Gives the group as [`StreamState::unsubscribe`]
-    /// does.
+    /// Marks a live watcher as behind, starting at `next`. Returns the group as
+    /// [`StreamState::unsubscribe`] does.
     pub(crate) fn demote(&mut self, id: i64, next: Revision) -> Option<GroupId> {
         let watcher = self.watchers.get_mut(&id)?;
         let Mode::Live(group) = watcher.mode else { return None };
@@ -177,7 +183,7 @@ impl StreamState {
         self.unsubscribe(id, group)
     }
 
-    /// Removes a watcher. Gives it, and the group as [`StreamState::unsubscribe`] does.
+    /// Removes a watcher. Returns the watcher, and the group as [`StreamState::unsubscribe`] does.
     pub(crate) fn remove(&mut self, id: i64) -> Option<(Watcher, Option<GroupId>)> {
         let watcher = self.watchers.remove(&id)?;
         self.counters.watchers.sub(1);
@@ -215,16 +221,17 @@ impl StreamState {
         }
     }
 
-    /// Drops all queued events and progress; the watchers that lose some fall behind, each to the
-    /// first event it loses. `pushing` did not fit. Gives the groups that have no watcher here now.
+    /// Drops all queued events and progress notifications. Each watcher that loses events falls
+    /// behind at its first lost event. `pushing` identifies the batch that did not fit. Returns the
+    /// groups that have no live watcher left on this stream.
     pub(crate) fn overflow(&mut self, pushing: (GroupId, Revision)) -> Vec<GroupId> {
         let mut left = self.drop_events();
         left.extend(self.fall_behind(pushing.0, pushing.1));
         left
     }
 
-    /// As [`StreamState::overflow`], for all live watchers: those that lose nothing go on at
-    /// `next`.
+    /// Like [`StreamState::overflow`], but makes all live watchers fall behind. Watchers that lose
+    /// no events resume at `next`.
     pub(crate) fn fall_behind_all(&mut self, next: Revision) -> Vec<GroupId> {
         let mut left = self.drop_events();
         let rest: Vec<GroupId> = self.subscriptions.keys().copied().collect();
@@ -236,7 +243,7 @@ impl StreamState {
         let mut left = Vec::new();
         for item in self.queue.drain() {
             match &item {
-                // Order: oldest first, so that the first loss of a group decides where it goes on.
+                // Order: oldest first, so that a group resumes at its first lost batch.
                 Item::Events(group, batch) => left.extend(self.fall_behind(*group, batch.first)),
                 Item::WatcherProgress(id, serial, _) => self.progress_left(*id, *serial),
                 Item::StreamProgress(_) => {}
@@ -264,7 +271,7 @@ impl StreamState {
         Some(group)
     }
 
-    /// Drops queued progress, when a watcher it speaks for stops being live.
+    /// Drops queued progress notifications. Called when a watcher that they cover stops being live.
     pub(crate) fn drop_progress(&mut self) {
         for item in self.queue.drain() {
             match &item {
@@ -284,8 +291,8 @@ impl StreamState {
         }
     }
 
-    /// Queues the answer to a progress request, if every watcher is live and has its start behind
-    /// it.
+    /// Queues the response to a progress request, if every watcher is live and has reached its
+    /// start revision.
     pub(crate) fn push_stream_progress(&mut self, published: Revision) -> bool {
         let due = !self.watchers.is_empty() && self.not_live == 0 && self.all_started(published);
         if due {
@@ -318,7 +325,8 @@ impl StreamState {
         }
     }
 
-    /// Returns what to do next. A response takes no more batches once it has `response_bytes_max`.
+    /// Returns the output's next action. Batches are added to a response only up to
+    /// `response_bytes_max`.
     pub(crate) fn step(&mut self, turn: Turn, response_bytes_max: usize) -> OutputStep {
         let behind = turn != Turn::QueueOnly && !self.behind.is_empty();
         if behind && (turn == Turn::HistoryFirst || self.queue.is_empty()) {
@@ -352,8 +360,9 @@ impl StreamState {
         if behind { OutputStep::CatchUp } else { OutputStep::Nothing }
     }
 
-    /// The batch, and those that wait right behind it for the same watchers: a client that is a
-    /// little late gets them in one answer, which costs as much as one event does.
+    /// Returns the batch together with the batches queued directly after it for the same watchers.
+    /// A client that is slightly late then gets them in one response, at about the cost of a single
+    /// event.
     fn together(
         &mut self,
         group: GroupId,
@@ -363,7 +372,7 @@ impl StreamState {
     ) -> Vec<Arc<EventBatch>> {
         let (mut bytes, is_encoded) = (batch.weight_bytes, batch.is_encoded());
         let mut batches = vec![batch];
-        // A watcher that came later wants a part of them.
+        // Do not merge if the group has a newer watcher, which needs only some of the batches.
         let all = self.subscriptions.get(&group).map_or(0, BTreeSet::len);
         while is_encoded && all == targets.len() {
             let Some(next) = self.queue.pop_events(group, bytes_max.saturating_sub(bytes)) else {
@@ -385,7 +394,7 @@ impl StreamState {
         }
     }
 
-    /// The live watchers of a group that were live before the batch was published.
+    /// Returns the watchers of a group that were already live when the batch was published.
     fn targets(&mut self, group: GroupId, first: Revision) -> Vec<(i64, bool)> {
         let Self { subscriptions, watchers, .. } = self;
         let Some(ids) = subscriptions.get(&group) else { return Vec::new() };

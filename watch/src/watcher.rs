@@ -1,9 +1,9 @@
 //! One watcher: its position and its response options.
 //!
-//! Invariants: of a watcher that is behind, all events below `next` were handed out and none from
-//! it on; of one that is live, all below `next` were or will be in the round of history under way,
-//! and all from it on are queued. Only an announced watcher (its `created` was handed out) reads
-//! history.
+//! Invariants: for a watcher that is behind, all events below `next` have been sent, and none from
+//! `next` on. For a live watcher, the events below `next` have been sent or belong to the current
+//! catch-up round, and all events from `next` on are queued. A watcher reads history only once it
+//! is announced, meaning that its `created` response has been sent.
 
 use std::sync::Arc;
 
@@ -12,17 +12,18 @@ use store::Revision;
 use crate::interest::Interest;
 use crate::interval::GroupSlot;
 
-/// Asks again whether a watcher's client may see its range; the error becomes the cancel reason.
+/// A callback that checks whether a watcher's client may still read its range. The error becomes
+/// the cancel reason.
 pub type Recheck = Arc<dyn Fn() -> Result<(), String> + Send + Sync>;
 
-/// Where a watcher gets its events from.
+/// The source of a watcher's events.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Mode {
-    /// From the queue of its stream, where its group puts them.
+    /// The watcher receives events from its stream's queue, which its group fills.
     Live(GroupId),
-    /// From history.
+    /// The watcher reads events from history.
     Behind,
-    /// From nowhere until its start comes near.
+    /// The watcher receives nothing until its start revision is next.
     Future,
 }
 
@@ -34,16 +35,18 @@ pub(crate) struct Watcher {
     pub(crate) serial: Serial,
     pub(crate) interest: Arc<Interest>,
     pub(crate) mode: Mode,
-    /// No event below this is (any more) due from where the mode says.
+    /// The first revision that the watcher still needs from the source that its mode selects.
     pub(crate) next: Revision,
-    /// The start as asked; 0 = from now. Progress below it is not said.
+    /// The requested start revision, where 0 means "from now". No progress notification is sent
+    /// below it.
     pub(crate) start: Revision,
     pub(crate) fragment: bool,
     pub(crate) progress_notify: bool,
     pub(crate) announced: bool,
-    /// No events since the last tick, so that the next one is worth saying something.
+    /// Whether the watcher had no events since the last tick, so that the next tick should send a
+    /// progress notification.
     pub(crate) idle: bool,
-    /// A periodic progress waits in the queue.
+    /// Whether a periodic progress notification for this watcher is in the queue.
     pub(crate) progress_queued: bool,
     pub(crate) recheck: Option<Recheck>,
 }

@@ -31,15 +31,16 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, bail, ensure};
 
-/// How long a block may take, and a background one until it says its text.
+/// The timeout for a block to finish, or for a background block to print its expected text.
 const BLOCK_TIME_MAX: Duration = Duration::from_secs(120);
 /// The pause between two attempts of a block that is retried.
 const RETRY_INTERVAL: Duration = Duration::from_millis(500);
 /// The file in a page's folder that carries exported variables from one block to the next.
 const VARIABLES_FILE: &str = ".exported-variables";
-/// Pages mostly wait for timers, and each has its own ports and folder.
+/// The number of pages that run in parallel. Pages mostly wait for timers, and each has its own
+/// ports and directory.
 const PAGES_AT_ONCE: usize = 3;
-/// Marks a page that starts the real kube-apiserver.
+/// Marks a page that starts the upstream kube-apiserver.
 const KUBERNETES_MARK: &str = "<!-- run: with Kubernetes -->";
 
 /// How a block runs.
@@ -53,7 +54,7 @@ enum Mode {
     Stop,
 }
 
-/// A block of commands, with what it must print.
+/// A block of commands with its expected output.
 #[derive(Debug, Default)]
 struct Block {
     line: usize,
@@ -64,8 +65,8 @@ struct Block {
     prints: Option<String>,
 }
 
-/// Runs every block of every page, or of the pages whose path has one of these words; the last line
-/// is the suite's.
+/// Runs the blocks of all pages, or only of pages whose path contains one of `words`. Prints the
+/// suite summary last.
 pub(crate) fn run(root: &Path, words: &[String]) -> Result<bool> {
     let (flags, words): (Vec<&str>, Vec<&str>) =
         words.iter().map(String::as_str).partition(|word| word.starts_with("--"));
@@ -85,7 +86,8 @@ pub(crate) fn run(root: &Path, words: &[String]) -> Result<bool> {
             programs::not_run(&path, "kube-apiserver is missing: run `make fetch WHAT=kubernetes`");
         }
     }
-    // In a run of all pages, the suite "pages with containers" accounts for these.
+    // When all pages run, the suite "pages with containers" covers these pages, so they are not
+    // reported here.
     for (path, _) in with_containers.iter().filter(|_| !words.is_empty()) {
         programs::not_run(path, "the page starts containers; `make long PART=pages` runs it");
     }
@@ -123,7 +125,8 @@ fn run_side_by_side(root: &Path, pages: Vec<(String, String)>) -> Result<(u64, u
     Ok((passed.into_inner(), failed.into_inner()))
 }
 
-/// Stops at the first failure: the blocks after it would each wait for minutes in vain.
+/// Runs pages inside the sandbox. Stops at the first failure, because each later block would wait
+/// minutes for its timeout.
 fn run_in_sandbox(root: &Path, pages: &[(String, String)]) -> Result<bool> {
     for (path, text) in pages {
         let mut page = PageRun::new(root)?;
@@ -141,7 +144,7 @@ fn run_in_sandbox(root: &Path, pages: &[(String, String)]) -> Result<bool> {
     Ok(!pages.is_empty())
 }
 
-/// The command blocks of a page.
+/// Parses the command blocks of a page.
 fn blocks(text: &str) -> Result<Vec<Block>> {
     let mut blocks: Vec<Block> = Vec::new();
     // Collects the directives that apply to the next `sh` block.
@@ -166,7 +169,7 @@ fn blocks(text: &str) -> Result<Vec<Block>> {
                 .by_ref()
                 .map(|(_, line)| line)
                 .take_while(|line| line.trim() != "```")
-                // A block of a list's item is indented as a whole.
+                // A block inside a list item is indented, so strip that indentation.
                 .map(|line| line.get(indent..).unwrap_or(line.trim_start()))
                 .collect();
             let body = body.join("\n");
@@ -197,11 +200,11 @@ fn mode_of(says: &str) -> Result<Mode> {
     Ok(Mode::Until(text.to_owned()))
 }
 
-/// One page under way: its folder, its ports, what runs in the background.
+/// The state of a running page: its directory, ports and background processes.
 struct PageRun {
     root: PathBuf,
     folder: PathBuf,
-    /// The next one is free as well: it is the peer port.
+    /// The etcd client port. The next port is also free and serves as the peer port.
     client_port: u16,
     kube_port: u16,
     is_in_sandbox: bool,
@@ -218,7 +221,7 @@ impl PageRun {
         Ok(Self { root, folder, client_port, kube_port, is_in_sandbox: false, background })
     }
 
-    /// What is written in a page, with this run's ports.
+    /// Replaces the default ports in `text` with the ports of this run.
     fn with_ports(&self, text: &str) -> String {
         let (client, kube) = (self.client_port, self.kube_port);
         let ports = [("2379", client), ("2380", client + 1), ("6443", kube)];
@@ -226,7 +229,8 @@ impl PageRun {
             let found = ports.iter().filter_map(|(shown, port)| Some((text.find(shown)?, *port)));
             found.min()
         };
-        // In one pass: a port of this run may hold the digits that a page shows.
+        // Replace in a single pass, because a substituted port may itself contain the digits of a
+        // default port.
         let (mut written, mut rest) = (String::new(), text);
         while let Some((at, port)) = first(rest) {
             written += &format!("{}{port}", &rest[..at]);
@@ -268,8 +272,8 @@ impl PageRun {
         }
     }
 
-    /// bash with a block's commands: in the page's folder, with the binary and the peers in its
-    /// path.
+    /// Builds the bash command for a block. It runs in the page's directory, with Engram and the
+    /// third-party tools on `PATH`.
     fn command(&self, block: &Block) -> Result<Command> {
         let client = format!("http://127.0.0.1:{}", self.client_port);
         let path = std::env::var("PATH").unwrap_or_default();
@@ -323,7 +327,7 @@ impl PageRun {
         format!("exec 2>&1\n{helpers}\n[ ! -e \"{file}\" ] || . \"{file}\"\n{save}\n")
     }
 
-    /// Each line asks make for targets that it has.
+    /// Checks with `make -n` that each line names existing make targets.
     fn dry(&self, commands: &str) -> Result<()> {
         for line in commands.lines().filter(|line| !line.trim().is_empty()) {
             let line = line.split('#').next().unwrap_or_default().trim();
@@ -343,13 +347,14 @@ impl PageRun {
 impl Drop for PageRun {
     fn drop(&mut self) {
         if self.is_in_sandbox {
-            // The sandbox ends the processes, and removes the folder once nothing is mounted in it.
+            // The sandbox stops the processes, and removes the directory once nothing is mounted in
+            // it.
             return;
         }
         for child in &mut self.background {
             stop(child);
         }
-        // A folder that stays behind is in the way of nothing.
+        // A leftover directory is harmless, so ignore errors.
         let _ = std::fs::remove_dir_all(&self.folder);
     }
 }
@@ -365,7 +370,7 @@ fn retry(time_max: Duration, mut attempt: impl FnMut() -> Result<()>) -> Result<
     }
 }
 
-/// Ends the process group a block runs in.
+/// Stops the process group of a block.
 fn stop(child: &mut Child) {
     for signal in ["-TERM", "-KILL"] {
         signal_group(child, signal);
@@ -379,14 +384,15 @@ fn stop(child: &mut Child) {
     let _ = child.wait();
 }
 
-/// Signals the child's process group with bash's `kill`: a minimal system has no such program.
+/// Signals the child's process group with bash's built-in `kill`, because a minimal system has no
+/// `kill` program.
 fn signal_group(child: &Child, signal: &str) {
     let command = format!("kill {signal} -- -{}", child.id());
     // The group may have exited already.
     let _ = Command::new("bash").args(["-c", &command]).stderr(Stdio::null()).status();
 }
 
-/// The lines that a child prints, read beside it.
+/// The output lines of a child process, read on a background thread.
 struct Output(std::sync::mpsc::Receiver<String>);
 
 impl Output {
@@ -406,7 +412,7 @@ impl Output {
         Ok(Self(receiver))
     }
 
-    /// Everything up to the line with `text`.
+    /// Returns the output up to and including the line that contains `text`.
     fn until(self, text: &str, time_max: Duration) -> Result<String> {
         let mut printed = String::new();
         let deadline = Instant::now() + time_max;
@@ -419,7 +425,7 @@ impl Output {
         Ok(printed)
     }
 
-    /// Everything.
+    /// Returns the complete output, or kills the child on timeout.
     fn whole(self, child: &Child, time_max: Duration) -> Result<String> {
         let mut printed = String::new();
         let deadline = Instant::now() + time_max;
@@ -436,7 +442,7 @@ impl Output {
     }
 }
 
-/// Whether what was printed is what the page shows.
+/// Checks that the actual output matches the output that the page shows.
 fn matches(expected: &str, printed: &str) -> Result<()> {
     let expected: Vec<&str> = expected.trim_end().lines().map(str::trim_end).collect();
     let lines: Vec<&str> = printed.trim_end().lines().map(str::trim_end).collect();
@@ -493,7 +499,7 @@ intro\n<!-- run: until \"ready\" -->\n```sh\nmake run\n```\n\n```sh\nengram ctl 
         assert!(blocks("<!-- run: never -->\n```sh\nfalse\n```\n").is_err());
     }
 
-    /// Runs a README of these lines in a repository of its own.
+    /// Runs a README with this content in a temporary repository, and returns whether it passes.
     fn page_passes(lines: &str) -> bool {
         let root = tempfile::TempDir::new().expect("a temp folder");
         std::fs::write(root.path().join("README.md"), lines).expect("a temp file");

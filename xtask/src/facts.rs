@@ -9,13 +9,13 @@ use std::process::{Command, Stdio};
 use anyhow::{Context, Result, ensure};
 
 const GENERATOR: &str = "objects/schema/generator";
-/// Each file, with the words by which the generator is asked for it.
+/// Each fact file, with the generator arguments that produce it.
 const FACTS: [(&str, &[&str]); 2] = [
     ("objects/schema/facts/kubernetes-1.37", &[]),
     ("objects/schema/facts/roles-1.37", &["roles"]),
 ];
 
-/// Runs the generator and writes what it says, when it ended well.
+/// Runs the generator for each fact file, and writes its output if it succeeds.
 pub(crate) fn run(root: &Path) -> Result<bool> {
     for (file, words) in FACTS {
         let output = Command::new("go")

@@ -51,7 +51,8 @@ fn is_root() -> bool {
     std::fs::metadata("/proc/self").is_ok_and(|process| process.uid() == 0)
 }
 
-/// Returns false on tmpfs, and on a kernel without I/O accounting.
+/// Returns whether the kernel counts bytes written to the temporary directory. This is false on
+/// tmpfs, and without I/O accounting.
 fn counts_written_bytes() -> bool {
     let written_bytes = || {
         let io = std::fs::read_to_string("/proc/thread-self/io").ok()?;
@@ -67,7 +68,7 @@ fn counts_written_bytes() -> bool {
     written.is_ok() && after > before
 }
 
-/// Go rejects a module that needs a newer version.
+/// Returns whether a recent enough Go is installed, by loading a module that older versions reject.
 fn has_go() -> bool {
     let module = crate::workspace_root().join("objects/credentials/tests/chains");
     succeeds(Command::new("go").current_dir(module).args(["list", "-m"]).stdout(Stdio::null()))
@@ -81,7 +82,7 @@ fn allows_mount_namespaces() -> bool {
     succeeds(Command::new("unshare").args(["--mount", "--propagation", "private", "true"]))
 }
 
-/// Tries it in a private namespace, whose end releases the loop device.
+/// Tries a loop mount in a private mount namespace, which releases the loop device when it exits.
 fn allows_loop_mounts() -> bool {
     let script = r#"
         folder=$(mktemp -d) && cd "$folder" || exit

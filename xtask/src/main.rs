@@ -1,7 +1,8 @@
-//! The workshop: checks and chores behind the Makefile.
+//! The repository's development tool, which implements the checks and tasks behind the Makefile.
 //!
-//! It knows the shape of the repository and the commands of its suites. It must not know what a
-//! suite checks: a suite is a command that ends with a line `suite <name>: <p> passed, <f> failed`.
+//! It knows the layout of the repository and the commands of its suites. It must not know what a
+//! suite checks: a suite is a command whose last output line is `suite <name>: <p> passed, <f>
+//! failed`.
 #![expect(clippy::print_stdout, reason = "a program for terminals: what it says, it prints")]
 
 mod examples;
@@ -71,8 +72,8 @@ fn main() -> ExitCode {
     }
 }
 
-/// The folder of the workspace's `Cargo.toml`: of the clone that cargo runs us in, which need not
-/// be the one that compiled us when several share a target folder.
+/// Returns the workspace root of the clone that cargo runs xtask in. If clones share a target
+/// directory, this may differ from the clone that compiled xtask.
 fn workspace_root() -> PathBuf {
     let here = std::env::var_os("CARGO_MANIFEST_DIR")
         .map_or_else(|| PathBuf::from(env!("CARGO_MANIFEST_DIR")), PathBuf::from);

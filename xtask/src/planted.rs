@@ -1,7 +1,8 @@
-//! Bugs planted in the product's own source: the simulation must find each, and no unit test does.
+//! Plants bugs in the product's source to test the simulation: it must find each bug, and no unit
+//! test may.
 //!
-//! They are planted in a copy of the source below the target folder, all in one build, and a
-//! variable of the environment switches one of them on. So the product knows nothing of them.
+//! All bugs are planted in one copy of the source under the target directory and built together. An
+//! environment variable enables one of them, so the product itself contains no trace of them.
 //!
 //! Must not know: how the simulation finds them.
 
@@ -16,13 +17,15 @@ use anyhow::{Context, Result, ensure};
 use bug::PlantedBug;
 use source_copy::SourceCopy;
 
-/// Seeds in which a bug must be found.
+/// The number of seeds within which a bug must be found.
 const SEEDS_MAX: &str = "200";
 
-/// One bug may take so many seconds. A run in which virtual time stands still never ends by itself.
+/// The timeout per bug, in seconds. It is needed because a run whose virtual time is stuck never
+/// finishes.
 const BUG_MAX_S: &str = "1200";
 
-/// Where a bug may lie, and the tests there that start no whole member: those it must pass.
+/// The directories that may contain a planted bug, each with the cargo arguments for its tests that
+/// start no full member. Those tests must still pass with the bug.
 const UNIT_TESTS: [(&str, &[&str]); 4] = [
     ("store/", &["-p", "engram-store"]),
     ("watch/", &["-p", "engram-watch"]),
@@ -30,7 +33,7 @@ const UNIT_TESTS: [(&str, &[&str]); 4] = [
     ("server/", &["-p", "engram-server", "--lib"]),
 ];
 
-/// Plants the bugs, or those of these names, and lets the simulation look for each; with
+/// Plants the bugs and runs the simulation for each one, or only for the named ones. With
 /// `--unit-tests`, runs the unit tests instead, which must not find them.
 pub(crate) fn run(root: &Path, target: &Path, arguments: &[String]) -> Result<bool> {
     let (options, names): (Vec<_>, Vec<_>) =
@@ -64,10 +67,11 @@ pub(crate) fn run(root: &Path, target: &Path, arguments: &[String]) -> Result<bo
     Ok(failed == 0)
 }
 
-/// Whether it is as it should be, where the bug was found, and what was said of it.
+/// The result for one bug: whether it is as expected, where the bug was found, and the failure
+/// message.
 type BugVerdict = (bool, String, String);
 
-/// The simulation must find the bug.
+/// Runs the simulation, which must find the bug.
 fn by_simulation(copy: &SourceCopy, bug: &PlantedBug) -> Result<BugVerdict> {
     let mut command = Command::new("timeout");
     command.arg(BUG_MAX_S).arg(copy.simulation());
@@ -80,9 +84,10 @@ fn by_simulation(copy: &SourceCopy, bug: &PlantedBug) -> Result<BugVerdict> {
     })
 }
 
-/// The lowest seed that failed, and the first thing that was wrong in it.
+/// Returns the lowest failing seed and its first failure message.
 ///
-/// Seeds run side by side, and all below one that failed have run: so the lowest is the first.
+/// Seeds run in parallel, but all seeds below a failing seed have completed, so the lowest is the
+/// first to fail.
 fn first_finding(output: &str) -> Option<(u64, &str)> {
     let mut lines = output.lines();
     let mut found: Vec<(u64, &str)> = Vec::new();
@@ -125,7 +130,7 @@ mod tests {
 
     use super::*;
 
-    /// The repository's own root.
+    /// Returns the root of the repository.
     fn root() -> &'static Path {
         Path::new(env!("CARGO_MANIFEST_DIR")).parent().expect("the workspace")
     }

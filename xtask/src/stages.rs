@@ -29,7 +29,7 @@ use suites::SUITES;
 const TEST_GROUPS: [TestGroup; 3] =
     [TestGroup::InProcess, TestGroup::Documentation, TestGroup::Binary];
 
-/// How much is tested.
+/// The test tier, which determines how much is tested.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Tier {
     /// `make check`: no third-party program, and no suite.
@@ -62,7 +62,7 @@ pub(crate) fn test(root: &Path) -> Result<bool> {
         let tests = ["build", "--workspace", "--tests", "--bin", "engram", "--locked"];
         Ok(plain(root, "cargo", &tests)? && build_suites(root, "dev")?)
     });
-    // Tests with timers need the processors, so they start only when nothing is being built.
+    // Timing-sensitive tests need the CPUs, so they start only when nothing is being built.
     println!("waiting for the third-party programs");
     prefetch.wait().context("waiting for build/fetch.sh")?;
     if !is_built {
@@ -91,7 +91,7 @@ pub(crate) fn test(root: &Path) -> Result<bool> {
     Ok(report.print())
 }
 
-/// Runs everything, or the suites that these words select. Resumes an unfinished run.
+/// Runs everything, or the suites that the arguments select. Resumes an unfinished run.
 pub(crate) fn long(root: &Path, arguments: &[String]) -> Result<bool> {
     let words: Vec<String> = arguments.iter().filter(|it| *it != "--fresh").cloned().collect();
     if words == ["list"] {
@@ -187,7 +187,7 @@ fn target(root: &Path) -> PathBuf {
     std::env::var_os("CARGO_TARGET_DIR").map_or_else(|| root.join("target"), PathBuf::from)
 }
 
-/// Mends what can be mended without thought.
+/// Applies the automatic fixes: clippy, rustfmt, generated documents and comment wrapping.
 pub(crate) fn fix(root: &Path) -> Result<bool> {
     let clippy =
         ["clippy", "--workspace", "--all-targets", "--fix", "--allow-dirty", "--allow-staged"];
@@ -203,7 +203,7 @@ const PRINTED: [(&str, &str, &str); 3] = [
     ("docs/reference/ctl.md", "engram-cluster-tools", "ctl_page"),
 ];
 
-/// Writes the generated parts of the documents again.
+/// Regenerates the generated parts of the documentation.
 pub(crate) fn generate(root: &Path) -> Result<bool> {
     for (page, package, example) in PRINTED {
         let arguments = ["run", "--quiet", "--locked", "-p", package, "--example", example];
@@ -228,7 +228,7 @@ pub(crate) fn wrap(root: &Path, rest: &[String]) -> Result<bool> {
     Ok(true)
 }
 
-/// The simulated cluster.
+/// Runs the cluster simulation.
 pub(crate) fn sim(root: &Path, rest: &[String]) -> Result<bool> {
     let mut arguments = vec!["run", "--quiet", "--locked", "-p", "engram-sim", "--"];
     if let Some(seed) = rest.first() {
@@ -237,12 +237,12 @@ pub(crate) fn sim(root: &Path, rest: &[String]) -> Result<bool> {
     plain(root, "cargo", &arguments)
 }
 
-/// Bugs planted in a copy of the source.
+/// Runs the planted-bug suite.
 pub(crate) fn planted(root: &Path, rest: &[String]) -> Result<bool> {
     crate::planted::run(root, &target(root), rest)
 }
 
-/// Crash rounds against real members.
+/// Runs crash rounds against a cluster of real processes.
 pub(crate) fn jepsen(root: &Path, rest: &[String]) -> Result<bool> {
     let rounds = rest.first().map_or("30", String::as_str);
     ensure!(build_suites(root, "quick")?, "the build failed");
@@ -250,14 +250,15 @@ pub(crate) fn jepsen(root: &Path, rest: &[String]) -> Result<bool> {
     plain(root, &harness, &["rounds", "--rounds", rounds])
 }
 
-/// Engram beside the real etcd, and its objects beside the real kube-apiserver.
+/// Benchmarks Engram against etcd, and its control plane against kube-apiserver.
 pub(crate) fn bench(root: &Path, rest: &[String]) -> Result<bool> {
     ensure!(build_suites(root, "release")?, "the build failed");
     let program = |name| root.join("bin").join(name).display().to_string();
     let mut arguments = vec!["bench"];
     arguments.extend(rest.iter().map(String::as_str));
     let stored = plain(root, &program("engram-harness"), &arguments)?;
-    // Arguments are for the first table.
+    // Arguments apply only to the store benchmark, so the Kubernetes benchmarks are skipped if any
+    // are given.
     let table = |name| plain(root, &program("engram-kubernetes"), &[name]);
     Ok(stored && (!rest.is_empty() || (table("bench")? && table("bench-controllers")?)))
 }

@@ -1,8 +1,9 @@
-//! The checks on the shape of the repository: `cargo xtask tidy`, and a test of this crate.
+//! Checks the structure and style of the repository. It runs as `cargo xtask tidy` and as a test of
+//! this crate.
 //!
-//! Invariant: every [`Rule`] is shown, by a test, to fail on a seeded violation. It writes nothing,
-//! and it knows the repository only through the folder it is given, so that the tests can hand it
-//! trees of their own.
+//! Invariant: for every [`Rule`], a test shows that a seeded violation fails. The checks write
+//! nothing and read only the directory that they are given, so tests can run them on their own
+//! trees.
 
 mod bans;
 mod code;
@@ -27,7 +28,7 @@ use std::path::Path;
 use anyhow::{Context, Result};
 use walkdir::WalkDir;
 
-/// What a violation is of.
+/// A rule that tidy enforces.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Rule {
     /// A crate depends on a workspace crate that it may not use, or is missing from the table.
@@ -36,7 +37,7 @@ pub(crate) enum Rule {
     Owner,
     /// The workspace declares a dependency that no crate uses.
     UnusedDependency,
-    /// A crate does not take the workspace's lints.
+    /// A crate does not inherit the workspace's lints.
     Lints,
     /// A file is too long.
     FileLength,
@@ -46,7 +47,7 @@ pub(crate) enum Rule {
     LineWidth,
     /// A Rust file has no `//!` header.
     Header,
-    /// A file or module has a name that says nothing.
+    /// A file or module has a meaningless name, such as `utils`.
     Name,
     /// Four or more files define a type of the same name.
     TypeName,
@@ -54,13 +55,13 @@ pub(crate) enum Rule {
     ModuleCycle,
     /// A public function returns a `String` as its error.
     StringError,
-    /// Time is read outside its seam.
+    /// The clock is read outside the files that are allowed to read it.
     Clock,
-    /// Randomness is taken outside its seam.
+    /// Unseeded randomness is used outside the file that is allowed to use it.
     Randomness,
     /// The environment is read outside the binary.
     Environment,
-    /// The disk is reached outside its seams.
+    /// The disk is accessed outside the files that are allowed to access it.
     Disk,
     /// A pure crate names a runtime, threads or the network.
     Purity,
@@ -68,11 +69,11 @@ pub(crate) enum Rule {
     DefaultHash,
     /// A crate ends the process.
     Exit,
-    /// bincode is named outside a `codec` module.
+    /// bincode is used outside a `codec` module.
     Codec,
-    /// A kind of Kubernetes is named or used outside of its folder.
+    /// A Kubernetes kind is named or used outside the `resources` directory.
     KindName,
-    /// `unwrap()` outside tests.
+    /// `unwrap()` is called outside tests.
     Unwrap,
     /// A test sleeps.
     Sleep,
@@ -80,26 +81,26 @@ pub(crate) enum Rule {
     WeakTest,
     /// A test is skipped in another way than by `#[ignore = "needs …"]`.
     Skip,
-    /// Something was left to be done.
+    /// A marker of unfinished work or debugging code was left in the source.
     LeftOver,
-    /// A generated document is not what it is generated from.
+    /// A generated document is out of date.
     Generated,
-    /// A page names a suite or a test that is not there.
+    /// A page cites a suite or a test that does not exist.
     Proof,
-    /// A document links to nothing, or is missing from the summary.
+    /// A document has a broken link, or is missing from the summary.
     Document,
-    /// A file cannot be read as what it is.
+    /// A file cannot be parsed.
     Unreadable,
 }
 
-/// One broken rule at one place.
+/// A violation of one rule at one location.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct Violation {
-    /// Which rule.
+    /// The rule that is violated.
     pub(crate) rule: Rule,
-    /// `path` or `path:line`, from the root.
+    /// The location as `path` or `path:line`, relative to the repository root.
     pub(crate) place: String,
-    /// What is wrong, and what to do.
+    /// A description of the problem and how to fix it.
     pub(crate) message: String,
 }
 
@@ -109,12 +110,12 @@ impl fmt::Display for Violation {
     }
 }
 
-/// What a look at a tree found.
+/// The results of checking a source tree.
 #[derive(Debug, Default)]
 pub(crate) struct Findings {
-    /// What refuses the tree.
+    /// The violations, which make the check fail.
     pub(crate) violations: Vec<Violation>,
-    /// Warnings.
+    /// The warnings, which are printed but do not fail the check.
     pub(crate) warnings: Vec<String>,
     /// How many files were read.
     pub(crate) files: usize,
@@ -128,7 +129,7 @@ impl Findings {
     }
 }
 
-/// Looks at the whole tree and prints what it finds; `Ok(true)` when there is nothing to mend.
+/// Checks the whole tree and prints the findings. Returns `Ok(true)` if there are no violations.
 pub(crate) fn run(root: &Path) -> Result<bool> {
     let findings = check(root)?;
     for warning in &findings.warnings {
@@ -141,10 +142,9 @@ pub(crate) fn run(root: &Path) -> Result<bool> {
     Ok(findings.violations.is_empty())
 }
 
-/// Looks at the whole tree.
+/// Checks the whole tree.
 ///
-/// # Errors
-/// When the tree cannot be read, or cargo cannot describe it.
+/// *Errors*: the tree cannot be read, or `cargo metadata` fails.
 pub(crate) fn check(root: &Path) -> Result<Findings> {
     let mut findings = check_files(root)?;
     dependencies::check(root, &mut findings)?;
@@ -171,7 +171,7 @@ fn check_files(root: &Path) -> Result<Findings> {
     Ok(findings)
 }
 
-/// The files that people write, with their paths from the root, in a fixed order.
+/// Returns the relative path and text of every source file, in a fixed order.
 pub(crate) fn sources(root: &Path) -> Result<Vec<(String, String)>> {
     const KINDS: &[&str] = &["rs", "go", "sh", "md", "toml", "proto"];
     const NOT_OURS: &[&str] = &["target", "bin", "engram-dev"];

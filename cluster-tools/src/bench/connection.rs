@@ -1,9 +1,10 @@
-//! The load's way to a server: gRPC calls straight onto an HTTP/2 connection.
+//! The load generator's connection to a server, which sends gRPC calls directly over HTTP/2.
 //!
-//! Load and server share their processors more often than not: what a call costs here is missing
-//! there. tonic's own channel can do more, and hands each call through two further tasks.
+//! The load generator and the server usually share their CPUs, so time spent in the client is taken
+//! from the server. tonic's own channel has more features, but passes each call through two more
+//! tasks.
 //!
-//! Must not know: what is called.
+//! Must not know: which methods are called.
 
 use std::pin::Pin;
 use std::task::{Context, Poll, ready};
@@ -23,14 +24,16 @@ use tower::Service;
 use crate::ToolError;
 use crate::wire::{DialOptions, open};
 
-/// *Units*: bytes; the same that a client of the tools has.
+/// The HTTP/2 flow-control window of a stream, the same as in the other tools' client. *Units*:
+/// bytes.
 const STREAM_WINDOW_BYTES: u32 = 1 << 20;
 const CONNECTION_WINDOW_BYTES: u32 = 8 << 20;
 const FRAME_BYTES_MAX: u32 = 64 << 10;
-/// How long the other side may take to speak HTTP/2.
+/// The timeout for connecting and completing the HTTP/2 handshake.
 const HANDSHAKE_WITHIN: Duration = Duration::from_secs(2);
 
-/// An open connection; clones share it. It is driven by the runtime that opened it.
+/// An open HTTP/2 connection, shared by its clones. The runtime that opened the connection drives
+/// it.
 #[derive(Clone)]
 pub(crate) struct Connection {
     requests: SendRequest<Bytes>,
@@ -40,7 +43,7 @@ pub(crate) struct Connection {
 impl Connection {
     /// Connects to an endpoint.
     ///
-    /// *Errors*: `Usage` when the text is not an endpoint, `Connection` when it cannot be reached.
+    /// *Errors*: `Usage` if the endpoint cannot be parsed, `Connection` if it cannot be reached.
     pub(crate) async fn open(endpoint: &str) -> Result<Self, ToolError> {
         let failed = |reason: String| ToolError::Connection { endpoint: endpoint.into(), reason };
         let dialing = DialOptions::default();
@@ -61,17 +64,17 @@ impl Connection {
         let late = |_| failed("no connection within the dial timeout".to_owned());
         let (requests, connection) =
             tokio::time::timeout(HANDSHAKE_WITHIN, opening).await.map_err(late)??;
-        // Calls learn of its end themselves.
+        // The connection's result is dropped, because each call gets its own error when it closes.
         tokio::spawn(connection.map(drop));
         Ok(Self { requests, origin })
     }
 
-    /// Its way for one more request, once there is room for it.
+    /// Waits until the connection can take another request, and returns a handle to send it with.
     pub(crate) async fn requests(&self) -> Result<SendRequest<Bytes>, h2::Error> {
         self.requests.clone().ready().await
     }
 
-    /// Where its requests say that they go.
+    /// Returns the scheme and authority to use in the URIs of requests.
     pub(crate) fn origin(&self) -> Uri {
         self.origin.clone()
     }
@@ -97,7 +100,8 @@ impl Service<http::Request<Body>> for Connection {
     }
 }
 
-/// Sends a message with the end of the request, or the first of a stream; a task sends the others.
+/// Sends a request body. A single message is sent together with the end of the stream. For a
+/// streaming request, a spawned task sends the later messages.
 async fn send(mut body: Body, mut sender: SendStream<Bytes>) -> Result<(), h2::Error> {
     let first = next(&mut body).await.unwrap_or_default();
     let second = next(&mut body).now_or_never();
@@ -114,13 +118,13 @@ async fn send(mut body: Body, mut sender: SendStream<Bytes>) -> Result<(), h2::E
                 return;
             }
         }
-        // The call may have ended before.
+        // Sending fails if the call has already ended, which is harmless.
         let _ = sender.send_data(Bytes::new(), true);
     });
     Ok(())
 }
 
-/// The body's next data; a request that cannot be encoded ends there.
+/// Returns the next data frame of the body, or `None` at its end or on an encoding error.
 async fn next(body: &mut Body) -> Option<Bytes> {
     body.frame().await?.ok()?.into_data().ok()
 }

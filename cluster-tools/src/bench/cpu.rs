@@ -4,15 +4,17 @@
 
 use std::time::Duration;
 
-/// Ticks per second of the kernel's user interface: USER_HZ, 100 on every Linux platform in use.
+/// The number of clock ticks per second in `/proc` (USER_HZ), which is 100 on every Linux platform
+/// in use.
 const TICKS_PER_SECOND: f64 = 100.0;
 
-/// User and system time the processes have used so far; a process that is gone counts as zero.
+/// Returns the user and system CPU time that the processes have used so far. A process that has
+/// exited counts as zero.
 pub(crate) fn used(pids: &[u32]) -> Duration {
     pids.iter().filter_map(|pid| of(&format!("/proc/{pid}/stat"))).sum()
 }
 
-/// User and system time of this process so far.
+/// Returns the user and system CPU time that this process has used so far.
 pub(crate) fn used_here() -> Duration {
     of("/proc/self/stat").unwrap_or_default()
 }
@@ -21,7 +23,8 @@ fn of(path: &str) -> Option<Duration> {
     parse(&std::fs::read_to_string(path).ok()?)
 }
 
-/// The command's name may hold blanks and brackets, so fields are counted after the last `)`.
+/// Parses the CPU time from a `stat` line. The command name may contain spaces and parentheses, so
+/// fields are counted from the last `)`.
 fn parse(stat: &str) -> Option<Duration> {
     let (_, fields) = stat.rsplit_once(')')?;
     let mut fields = fields.split_ascii_whitespace().skip(11);

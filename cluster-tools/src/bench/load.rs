@@ -1,6 +1,6 @@
-//! The closed loop: connections, workers, a warm-up, a measured window.
+//! Runs a closed-loop benchmark: opens connections, starts workers, warms up and measures.
 //!
-//! Must not know: what a worker asks for.
+//! Must not know: which requests a worker sends.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU8, Ordering};
@@ -17,17 +17,17 @@ use super::workload::Worker;
 use super::{BenchReport, LoadOptions, Workload, cpu};
 use crate::ToolError;
 
-/// Latencies beyond a minute are counted as a minute.
+/// The highest latency that is recorded. A longer one is counted as one minute.
 const LATENCY_NS_MAX: u64 = 60_000_000_000;
 
-/// More threads would take from the server's share of a small machine.
+/// The maximum number of load threads. More would take CPU from the server on a small machine.
 const CREWS_MAX: usize = 2;
 
 const WARMING: u8 = 0;
 const MEASURING: u8 = 1;
 const OVER: u8 = 2;
 
-/// One worker's share of the figures.
+/// The operation counts and latencies of one worker, or their sum over several workers.
 struct Tally {
     operations: u64,
     errors: u64,
@@ -35,7 +35,7 @@ struct Tally {
     latencies: Histogram<u64>,
 }
 
-/// Runs the workload to the end of its window; `fill` runs until every key is written.
+/// Runs the workload until the measurement window ends. `fill` runs until every key is written.
 pub(crate) async fn run(load: &LoadOptions, workload: Workload) -> Result<BenchReport, ToolError> {
     let watchers = Watchers::open(load).await?;
     let phase = Arc::new(AtomicU8::new(WARMING));
@@ -70,20 +70,21 @@ pub(crate) async fn run(load: &LoadOptions, workload: Workload) -> Result<BenchR
     Ok(report)
 }
 
-/// Threads that send requests. One client never does two things at once: a second thread would only
-/// have to be woken.
+/// Returns the number of load threads. There are never more threads than clients: a client has one
+/// request in flight at a time, so a second thread would only add wakeups.
 fn crew_count(load: &LoadOptions) -> usize {
     load.clients.min(load.connections).min(CREWS_MAX)
 }
 
-/// Some connections and their clients on a thread of their own: what comes in together is answered
-/// together, and no client is handed from one thread to another.
+/// A thread that runs some of the connections and their clients. Responses that arrive together are
+/// handled together, and no client moves between threads.
 struct LoadThread {
     tally: oneshot::Receiver<Result<Tally, ToolError>>,
 }
 
 impl LoadThread {
-    /// Opens the connections whose number leaves this rest, and starts their clients.
+    /// Starts a load thread. It opens each connection whose index modulo the thread count is
+    /// `number`, and starts the clients of those connections.
     async fn start(
         load: &LoadOptions,
         workload: Workload,
@@ -118,7 +119,8 @@ fn ended() -> ToolError {
     ToolError::Unhealthy("a client ended".to_owned())
 }
 
-/// What one crew does, from its first connection to the end of the window.
+/// Runs one load thread: opens its connections and drives their clients until the measurement
+/// window ends.
 async fn work(
     load: &LoadOptions,
     workload: Workload,
@@ -134,7 +136,7 @@ async fn work(
             workers.spawn(drive(worker, Arc::clone(&phase), workload == Workload::Fill));
         }
     }
-    // The command may have failed meanwhile.
+    // The receiver is gone if the command has failed in the meantime.
     let _ = ready.send(());
     let mut total = Tally::new();
     while let Some(tally) = workers.join_next().await {
@@ -155,12 +157,13 @@ pub(super) async fn open(load: &LoadOptions) -> Result<Vec<Channel>, ToolError> 
     Ok(channels)
 }
 
-/// Connections are spread over the endpoints by their number.
+/// Returns the endpoint for a connection. Connections are assigned to endpoints round-robin.
 fn endpoint(load: &LoadOptions, number: usize) -> &str {
     &load.endpoints[number % load.endpoints.len()]
 }
 
-/// Steps until the window is over; only operations that began inside it count.
+/// Sends a worker's requests until the measurement window ends. Only operations that start and
+/// finish inside the window are counted.
 async fn drive(mut worker: Worker, phase: Arc<AtomicU8>, to_the_end: bool) -> Tally {
     let mut tally = Tally::new();
     while phase.load(Ordering::Acquire) != OVER && !worker.done() {
@@ -173,8 +176,8 @@ async fn drive(mut worker: Worker, phase: Arc<AtomicU8>, to_the_end: bool) -> Ta
             tally.count(outcome, started.elapsed());
         }
         if failed {
-            // A refused request costs the server little and the client nothing: without a pause the
-            // loop would measure its own spinning.
+            // A rejected request returns almost at once. Without a pause after a failure, the
+            // benchmark would measure its own busy loop.
             tokio::time::sleep(Duration::from_millis(10)).await;
         }
         if to_the_end && tally.errors > 100 {

@@ -1,9 +1,9 @@
-//! A call with a long answer, which is taken in and checked for its length, and not decoded.
+//! Makes a gRPC call with a large response, and checks the response's length without decoding it.
 //!
-//! A thousand pages, or a million keys, would cost the load more than the server: what is measured
-//! is how soon the server has answered.
+//! Decoding a thousand pages or a million keys would cost the load generator more than the server,
+//! and the benchmark measures how fast the server responds.
 //!
-//! Must not know: what the answer says.
+//! Must not know: the content of the response.
 
 use bytes::{BufMut as _, Bytes, BytesMut};
 use futures::future::poll_fn;
@@ -12,12 +12,12 @@ use tonic::{Code, Status};
 
 use super::connection::Connection;
 
-/// *Units*: bytes before each message: whether it is compressed, and its length.
+/// The size of the gRPC message prefix: a compression flag and the length. *Units*: bytes.
 const HEAD_BYTES: usize = 5;
 
-/// The number of bytes that a call was answered with.
+/// Sends a request and returns the length of the response message in bytes.
 ///
-/// *Errors*: the server's; `DataLoss` when the answer is not one whole message.
+/// *Errors*: the status from the server, or `DataLoss` if the response is not exactly one message.
 pub(super) async fn length(
     connection: &Connection,
     path: &str,
@@ -37,7 +37,7 @@ pub(super) async fn length(
         body.flow_control().release_capacity(data.len()).map_err(broken)?;
     }
     let trailers = poll_fn(|context| body.poll_trailers(context)).await.map_err(broken)?;
-    // An answer without a message has its status at the head.
+    // A response without a message carries its status in the headers instead of the trailers.
     let status = Status::from_header_map(trailers.as_ref().unwrap_or(&head.headers));
     if let Some(failed) = status.filter(|status| status.code() != Code::Ok) {
         return Err(failed);
@@ -58,7 +58,7 @@ fn head(connection: &Connection, path: &str) -> Result<http::Request<()>, Status
     head.map_err(|error| Status::internal(error.to_string()))
 }
 
-/// The message as it travels.
+/// Encodes a message with its gRPC length prefix.
 fn framed(message: &impl Message) -> Bytes {
     let mut framed = BytesMut::with_capacity(HEAD_BYTES + message.encoded_len());
     framed.put_u8(0);

@@ -1,8 +1,10 @@
-//! `engram bench`: a closed-loop load on any server that speaks the etcd API, one workload a run.
+//! `engram bench`: a closed-loop load generator for any server that implements the etcd API. Each
+//! run has one workload.
 //!
-//! Invariants: every client waits for its answer before it sends the next request; an error is
-//! counted and never as an operation; the same seed asks for the same keys. It drives the real etcd
-//! and Engram alike, so that both sides of a comparison pay for the same client.
+//! Invariants: every client waits for its response before it sends the next request; a failed
+//! request counts as an error, never as an operation; the same seed requests the same keys. etcd
+//! and Engram are driven in the same way, so both sides of a comparison have the same client
+//! overhead.
 //!
 //! Must not know: which server it talks to.
 
@@ -25,7 +27,7 @@ pub use report::BenchReport;
 
 use crate::ToolError;
 
-/// Load a server and report operations per second, latencies and CPU per operation.
+/// Put a server under load and report operations per second, latencies and CPU per operation.
 #[derive(Debug, Parser)]
 #[command(name = "engram bench", disable_version_flag = true)]
 struct Bench {
@@ -35,10 +37,10 @@ struct Bench {
     workload: Workload,
 }
 
-/// How hard and how long.
+/// Options that set the intensity and duration of the load.
 #[derive(Debug, Clone, Args)]
 pub(crate) struct LoadOptions {
-    /// Client URLs, separated by commas; connections are spread over them.
+    /// Comma-separated client URLs; connections are distributed across them.
     #[arg(
         long,
         global = true,
@@ -47,16 +49,16 @@ pub(crate) struct LoadOptions {
         default_value = "127.0.0.1:2379"
     )]
     pub(crate) endpoints: Vec<String>,
-    /// Requests in flight at a time.
+    /// Number of concurrent requests.
     #[arg(long, global = true, default_value_t = 64)]
     pub(crate) clients: usize,
-    /// TCP connections that the clients share.
+    /// Number of TCP connections that the clients share.
     #[arg(long, global = true, default_value_t = 8)]
     pub(crate) connections: usize,
-    /// Length of the measured window in seconds.
+    /// Duration of the measurement in seconds.
     #[arg(long, global = true, default_value_t = 5.0)]
     pub(crate) seconds: f64,
-    /// Length of the unmeasured start in seconds.
+    /// Duration of the warm-up before the measurement, in seconds.
     #[arg(long, global = true, default_value_t = 0.5)]
     pub(crate) warmup_seconds: f64,
     /// Length of each key in bytes.
@@ -68,39 +70,39 @@ pub(crate) struct LoadOptions {
     /// Number of different keys.
     #[arg(long, global = true, default_value_t = 100_000)]
     pub(crate) keys: u64,
-    /// What every key begins with.
+    /// Prefix of all keys.
     #[arg(long, global = true, default_value = "/registry/bench/")]
     pub(crate) prefix: String,
-    /// Watchers of all keys beside the load, on streams of as many connections of their own; the
+    /// Number of watchers on all keys during the load. They use their own connections, and the
     /// events that they receive are counted.
     #[arg(long, global = true, default_value_t = 0)]
     pub(crate) watchers: usize,
-    /// Process ids of the servers: their CPU time is read from /proc and shown per operation.
+    /// Process IDs of the servers. Their CPU time is read from /proc and reported per operation.
     #[arg(long, global = true, value_delimiter = ',')]
     pub(crate) server_pids: Vec<u32>,
-    /// One JSON line instead of a table.
+    /// Print one line of JSON instead of a table.
     #[arg(long, global = true)]
     pub(crate) json: bool,
 }
 
-/// What each client does.
+/// The operation that each client repeats.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Subcommand)]
 pub(crate) enum Workload {
-    /// Write the keys once, in transactions of 100; later reads find them.
+    /// Write every key once, in transactions of 100 keys, to prepare for the read workloads.
     Fill,
     /// Overwrite keys.
     Put,
-    /// Update keys as kube-apiserver does: compare the mod revision, put, else read.
+    /// Update keys as kube-apiserver does: put if the mod revision matches, otherwise get.
     Cas,
-    /// Read one key, linearizable.
+    /// Read one key with a linearizable read.
     Get,
-    /// Read one key from the member asked, as it is there.
+    /// Read one key with a serializable read, from the member's local state.
     GetSerializable,
-    /// Read 500 keys of the whole range from a changing start.
+    /// Read a page of 500 keys, starting at a random key.
     Page,
-    /// Read all keys in one answer.
+    /// Read all keys in one request.
     List,
-    /// Renew a lease, each client its own, on a stream of its own.
+    /// Renew leases. Each client has its own lease and keep-alive stream.
     Renew,
 }
 
@@ -125,7 +127,7 @@ impl LoadOptions {
     }
 }
 
-/// The whole command tree, for completions and man pages.
+/// Returns the command tree of `engram bench`, for shell completions and man pages.
 #[must_use]
 pub fn command() -> clap::Command {
     <Bench as clap::CommandFactory>::command()
@@ -135,7 +137,7 @@ pub fn command() -> clap::Command {
 pub fn run(arguments: impl IntoIterator<Item = OsString>) -> ExitCode {
     let words = std::iter::once(OsString::from("engram bench")).chain(arguments);
     match Bench::try_parse_from(words) {
-        // The load has threads of its own; here events are counted.
+        // The load runs on its own threads. This runtime only has to count watch events.
         Ok(bench) => crate::block_on(bench.load.watchers.clamp(1, 2), measure(bench)),
         Err(error) => {
             let _ = error.print();

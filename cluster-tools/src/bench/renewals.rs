@@ -1,6 +1,6 @@
-//! Renewals of one lease, one after the other, on one stream.
+//! Renews one lease repeatedly on one keep-alive stream.
 //!
-//! Must not know: how often the lease would have to be renewed.
+//! Must not know: how often the lease needs to be renewed.
 
 use proto::etcdserverpb::{LeaseGrantRequest, LeaseKeepAliveRequest, LeaseKeepAliveResponse};
 use services::etcdserverpb::lease_client::LeaseClient;
@@ -10,7 +10,7 @@ use tonic::{Status, Streaming};
 
 use super::connection::Connection;
 
-/// How long the lease outlives the load, in seconds.
+/// The TTL of the lease in seconds, which is how long the lease outlives the benchmark.
 const TTL_S: i64 = 60;
 
 /// A lease and the stream that renews it.
@@ -21,8 +21,8 @@ pub(crate) struct Renewals {
 }
 
 impl Renewals {
-    /// Grants a lease, opens the stream and renews the lease once: etcd says nothing on a stream
-    /// before it has answered the first request.
+    /// Grants a lease, opens the keep-alive stream and renews the lease once. The renewal is needed
+    /// because etcd sends nothing on a stream until it responds to the first request.
     pub(crate) async fn open(connection: Connection) -> Result<Self, Status> {
         let mut client = LeaseClient::with_origin(connection.clone(), connection.origin());
         let request = LeaseGrantRequest { ttl: TTL_S, ..LeaseGrantRequest::default() };
@@ -35,9 +35,9 @@ impl Renewals {
         Ok(renewals)
     }
 
-    /// Renews the lease and waits for the answer.
+    /// Renews the lease and waits for the response.
     ///
-    /// *Errors*: the stream ended, or the lease is gone.
+    /// *Errors*: the stream ended, or the lease no longer exists.
     pub(crate) async fn renew(&mut self) -> Result<(), Status> {
         let request = LeaseKeepAliveRequest { id: self.id };
         self.requests.send(request).await.map_err(|_| closed())?;

@@ -1,54 +1,54 @@
-//! What a run measured.
+//! The results of a benchmark run.
 //!
-//! Must not know: how it was measured.
+//! Must not know: how they were measured.
 
 use hdrhistogram::Histogram;
 use serde::{Deserialize, Serialize};
 
 use crate::ToolError;
 
-/// One run's figures. Latencies are of successful operations, in microseconds.
+/// The results of one benchmark run. Latencies cover successful operations, in microseconds.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub struct BenchReport {
     /// The workload's name.
     pub workload: String,
-    /// Requests in flight at a time.
+    /// The number of concurrent requests.
     pub clients: usize,
-    /// TCP connections.
+    /// The number of TCP connections.
     pub connections: usize,
-    /// Length of the measured window in seconds.
+    /// The duration of the measurement window in seconds.
     pub seconds: f64,
-    /// Operations that succeeded in the window.
+    /// The number of operations that succeeded in the measurement window.
     pub operations: u64,
-    /// Operations that failed in the window.
+    /// The number of operations that failed in the measurement window.
     pub errors: u64,
-    /// The first failure's text.
+    /// The message of the first error.
     pub first_error: Option<String>,
-    /// `operations / seconds`.
+    /// The throughput: `operations / seconds`.
     pub operations_per_second: f64,
-    /// Events that the watchers beside the load received.
+    /// The number of events per second that the watchers received during the load.
     pub events_per_second: f64,
-    /// Half were faster.
+    /// The median latency.
     pub p50_us: u64,
-    /// 99 of 100 were faster.
+    /// The 99th percentile of the latency.
     pub p99_us: u64,
-    /// The slowest.
+    /// The maximum latency.
     pub max_us: u64,
-    /// CPU time of the servers per operation in microseconds; 0 when no process was named.
+    /// The servers' CPU time per operation in microseconds, or 0 if no process ID was given.
     pub server_cpu_us_per_operation: f64,
     /// CPU time of this client per operation in microseconds.
     pub client_cpu_us_per_operation: f64,
 }
 
 impl BenchReport {
-    /// Takes the percentiles from the latencies, which are in nanoseconds.
+    /// Sets the latency percentiles from a histogram of nanoseconds.
     pub(crate) fn set_latencies(&mut self, latencies: &Histogram<u64>) {
         self.p50_us = latencies.value_at_quantile(0.5) / 1000;
         self.p99_us = latencies.value_at_quantile(0.99) / 1000;
         self.max_us = latencies.max() / 1000;
     }
 
-    /// Writes one JSON line, or a line per figure.
+    /// Prints the report as one line of JSON, or as one line per measurement.
     pub(crate) fn print(&self, as_json: bool) -> Result<(), ToolError> {
         if as_json {
             let line = serde_json::to_string(self).map_err(std::io::Error::from)?;

@@ -1,9 +1,9 @@
-//! Watchers of all keys of the load, which count the events that they receive.
+//! Watchers on all keys of the benchmark, which count the events that they receive.
 //!
-//! Invariants: every watcher is created before the load begins; watchers have connections of their
-//! own, so that no answer waits behind an event.
+//! Invariants: every watcher is created before the load begins; watchers have their own
+//! connections, so that no response to the load is queued behind an event.
 //!
-//! Must not know: what the load is.
+//! Must not know: the workload.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -26,14 +26,14 @@ use crate::ToolError;
 
 const WATCH: &str = "/etcdserverpb.Watch/Watch";
 
-/// All watchers; they end with this value.
+/// All watchers of a benchmark run. Dropping this value stops them.
 pub(crate) struct Watchers {
     events: Arc<AtomicU64>,
     _streams: JoinSet<()>,
 }
 
 impl Watchers {
-    /// Opens `load.watchers` of them, spread over `load.connections` streams.
+    /// Creates `load.watchers` watchers, spread over `load.connections` streams.
     pub(crate) async fn open(load: &LoadOptions) -> Result<Self, ToolError> {
         let events = Arc::new(AtomicU64::new(0));
         let mut streams = JoinSet::new();
@@ -51,13 +51,14 @@ impl Watchers {
         Ok(Self { events, _streams: streams })
     }
 
-    /// How many events all of them have received.
+    /// Returns the total number of events that the watchers have received.
     pub(crate) fn events(&self) -> u64 {
         self.events.load(Ordering::Relaxed)
     }
 }
 
-/// What is looked at of a `WatchResponse`: a client that read all of it would be the slower side.
+/// The fields of a `WatchResponse` that the benchmark needs. Decoding the whole message would make
+/// the client slower than the server.
 #[derive(Clone, PartialEq, prost::Message)]
 struct EventCount {
     #[prost(bool, tag = "3")]
@@ -66,10 +67,10 @@ struct EventCount {
     events: Vec<Bytes>,
 }
 
-/// One stream with its watchers.
+/// A watch stream and the watchers on it.
 struct OpenStream {
     answers: Streaming<EventCount>,
-    /// The stream ends when its requests do.
+    /// The request sender, which is kept because dropping it would close the stream.
     _requests: mpsc::Sender<WatchRequest>,
 }
 

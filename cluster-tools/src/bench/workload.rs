@@ -1,6 +1,6 @@
 //! The requests of each workload.
 //!
-//! Must not know: how many clients there are, nor how time is taken.
+//! Must not know: how many clients there are, or how time is measured.
 
 use bytes::Bytes;
 use proto::etcdserverpb::compare::{CompareResult, CompareTarget, TargetUnion};
@@ -13,18 +13,19 @@ use super::connection::Connection;
 use super::renewals::Renewals;
 use super::{LoadOptions, Workload, long_answer};
 
-/// Puts in one transaction of `fill`; etcd allows 128.
+/// The maximum number of puts in one transaction of `fill`. etcd allows 128.
 const FILL_BATCH_KEYS: u64 = 100;
 
-/// Values in one transaction of `fill`; etcd allows requests of 1.5 MiB.
+/// The maximum total size of the values in one transaction of `fill`. etcd allows requests of 1.5
+/// MiB.
 const FILL_BATCH_BYTES: usize = 1 << 20;
 
-/// Keys on a page: what kube-apiserver's clients ask for.
+/// The number of keys per page, which is the page size that kube-apiserver's clients request.
 const PAGE_KEYS: i64 = 500;
 
 const RANGE: &str = "/etcdserverpb.KV/Range";
 
-/// One client's stream of requests.
+/// One benchmark client, which sends its requests one at a time.
 pub(crate) struct Worker {
     client: KvClient<Connection>,
     connection: Connection,
@@ -38,13 +39,14 @@ pub(crate) struct Worker {
     random: u64,
     next_fill: u64,
     fill_end: u64,
-    /// The mod revision a `cas` client saw last for its own key; 0 before the first.
+    /// The last mod revision that a `cas` client saw for its own key, or 0 before its first
+    /// request.
     mod_revision: i64,
     own_key: u64,
 }
 
 impl Worker {
-    /// The worker with this number among `load.clients`.
+    /// Creates the worker with index `number` out of `load.clients` workers.
     pub(crate) fn new(
         connection: Connection,
         load: &LoadOptions,
@@ -74,12 +76,12 @@ impl Worker {
         }
     }
 
-    /// Whether `fill` has written this client's share.
+    /// Returns whether `fill` has written all keys assigned to this client.
     pub(crate) fn done(&self) -> bool {
         self.workload == Workload::Fill && self.next_fill >= self.fill_end
     }
 
-    /// Sends one request and waits; returns how many operations it counts for.
+    /// Sends one request, waits for the response, and returns how many operations it counts as.
     pub(crate) async fn step(&mut self) -> Result<u64, tonic::Status> {
         match self.workload {
             Workload::Fill => self.fill().await,
@@ -176,13 +178,14 @@ impl Worker {
         PutRequest { key: self.key(number), value: self.value.clone(), ..PutRequest::default() }
     }
 
-    /// The prefix and the number, padded on the left with zeros to the wanted length.
+    /// Returns the key for a number: the prefix, then the number zero-padded to the key length.
     fn key(&self, number: u64) -> Bytes {
         let digits = self.key_bytes.saturating_sub(self.prefix.len());
         Bytes::from(format!("{}{number:0digits$}", self.prefix))
     }
 
-    /// The next number below `keys`; xorshift64*, so that a run can be repeated.
+    /// Returns the next pseudo-random number below `keys`. Uses xorshift64*, so that a run is
+    /// repeatable.
     fn draw(&mut self) -> u64 {
         self.random ^= self.random >> 12;
         self.random ^= self.random << 25;
@@ -191,7 +194,8 @@ impl Worker {
     }
 }
 
-/// The key's mod revision after a `cas`: the transaction's own when it wrote, else the one it read.
+/// Returns the key's mod revision after a `cas`: the transaction's revision if it wrote the key,
+/// otherwise the mod revision that it read.
 fn seen_revision(answer: &proto::etcdserverpb::TxnResponse) -> i64 {
     use proto::etcdserverpb::response_op::Response;
     if answer.succeeded {

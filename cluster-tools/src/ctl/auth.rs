@@ -1,7 +1,7 @@
-//! `auth`, `user` and `role`.
+//! The `auth`, `user` and `role` commands.
 //!
-//! Invariant: a password is asked for or read from standard input unless it was given in the
-//! argument, as etcdctl allows; it is in no answer and no error.
+//! Invariant: a password comes from a prompt or from standard input, unless it is given in an
+//! argument, as etcdctl allows. It never appears in output or in an error.
 
 use clap::{Args, Subcommand, ValueEnum};
 use proto::authpb::permission::Type;
@@ -17,21 +17,21 @@ use super::show::{self, Output, PrintableAnswer, Table, text};
 use crate::ToolError;
 use crate::wire::Wire;
 
-/// The verbs of `auth`.
+/// The subcommands of `auth`.
 #[derive(Debug, Subcommand)]
 pub(crate) enum Auth {
-    /// Switch authentication on; the user root must exist. The role root is made and granted.
+    /// Enable authentication. The root user must exist; the root role is created and granted to it.
     Enable,
-    /// Switch authentication off.
+    /// Disable authentication.
     Disable,
-    /// Say whether it is on.
+    /// Show whether authentication is enabled.
     Status,
 }
 
-/// The verbs of `user`.
+/// The subcommands of `user`.
 #[derive(Debug, Subcommand)]
 pub(crate) enum User {
-    /// Add a user; the password is asked for.
+    /// Add a user. Prompts for the password.
     Add(UserAdd),
     /// Delete a user.
     Delete(UserName),
@@ -39,7 +39,7 @@ pub(crate) enum User {
     Get(UserGet),
     /// List the users.
     List,
-    /// Set a user's password; it is asked for.
+    /// Change a user's password. Prompts for the new password.
     Passwd(Passwd),
     /// Grant a role to a user.
     GrantRole(UserRole),
@@ -47,7 +47,7 @@ pub(crate) enum User {
     RevokeRole(UserRole),
 }
 
-/// The verbs of `role`.
+/// The subcommands of `role`.
 #[derive(Debug, Subcommand)]
 pub(crate) enum Role {
     /// Add a role.
@@ -58,23 +58,23 @@ pub(crate) enum Role {
     Get(RoleName),
     /// List the roles.
     List,
-    /// Grant keys to a role.
+    /// Grant a role access to a key or key range.
     GrantPermission(Grant),
-    /// Revoke keys from a role; the range must be the one that was granted.
+    /// Revoke a role's access to a key or key range. The range must match the granted one.
     RevokePermission(Revoke),
 }
 
-/// A user by name.
+/// The argument of commands that take a user name.
 #[derive(Debug, Args)]
 pub(crate) struct UserName {
     /// The user's name.
     user: String,
 }
 
-/// How a new password is come by.
+/// Options that select how a new password is read.
 #[derive(Debug, Args)]
 struct PasswordSource {
-    /// `false` reads the password from standard input without asking.
+    /// If `false`, read the password from standard input without prompting.
     #[arg(
         long,
         action = clap::ArgAction::Set,
@@ -95,14 +95,15 @@ impl PasswordSource {
 /// Options of `user add`.
 #[derive(Debug, Args)]
 pub(crate) struct UserAdd {
-    /// The user's name; `name:password` is understood, but others can see it.
+    /// The user's name. `name:password` is accepted, but other users of this machine can see it.
     user: String,
     #[command(flatten)]
     asked: PasswordSource,
-    /// The password; others can see it.
+    /// The password. Other users of this machine can see it.
     #[arg(long, hide = true, conflicts_with = "no_password")]
     new_user_password: Option<String>,
-    /// A user without a password, who comes with a client certificate of that common name.
+    /// Create a user without a password, who authenticates with a client certificate that has the
+    /// user's name as its common name.
     #[arg(long)]
     no_password: bool,
 }
@@ -112,7 +113,7 @@ pub(crate) struct UserAdd {
 pub(crate) struct UserGet {
     /// The user's name.
     user: String,
-    /// Show the permissions of the roles too.
+    /// Also show the permissions of the user's roles.
     #[arg(long)]
     detail: bool,
 }
@@ -126,7 +127,7 @@ pub(crate) struct Passwd {
     asked: PasswordSource,
 }
 
-/// A user and a role.
+/// The arguments of commands that take a user and a role.
 #[derive(Debug, Args)]
 pub(crate) struct UserRole {
     /// The user's name.
@@ -135,7 +136,7 @@ pub(crate) struct UserRole {
     role: String,
 }
 
-/// A role by name.
+/// The argument of commands that take a role name.
 #[derive(Debug, Args)]
 pub(crate) struct RoleName {
     /// The role's name.
@@ -154,7 +155,7 @@ enum PermissionKind {
 pub(crate) struct Grant {
     /// The role's name.
     role: String,
-    /// What may be done.
+    /// The kind of access to grant.
     #[arg(ignore_case = true)]
     permission: PermissionKind,
     #[command(flatten)]
@@ -170,18 +171,18 @@ pub(crate) struct Revoke {
     keys: PermissionKeys,
 }
 
-/// The keys of a permission.
+/// The key or key range that a permission covers.
 #[derive(Debug, Args)]
 struct PermissionKeys {
     /// The key, or the first key of the range.
     key: String,
-    /// The first key beyond the range.
+    /// The end of the range (exclusive).
     #[arg(conflicts_with_all = ["prefix", "from_key"])]
     end_key: Option<String>,
-    /// Every key that starts with KEY.
+    /// Cover every key that starts with KEY.
     #[arg(long, conflicts_with = "from_key")]
     prefix: bool,
-    /// Every key at or after KEY.
+    /// Cover every key at or after KEY.
     #[arg(long)]
     from_key: bool,
 }
@@ -189,7 +190,7 @@ struct PermissionKeys {
 impl PermissionKeys {
     fn ends(&self) -> Result<(Vec<u8>, Vec<u8>), ToolError> {
         let (key, end) = ends(&self.key, self.end_key.as_deref(), self.prefix, self.from_key)?;
-        // Compat: a permission on the empty key is one on the smallest key.
+        // Compat: a permission on the empty key applies to the smallest key, a single zero byte.
         Ok((if key.is_empty() { vec![0] } else { key }, end))
     }
 }
@@ -220,7 +221,10 @@ pub(crate) async fn auth(global: &Global, verb: Auth) -> Result<(), ToolError> {
     }
 }
 
-/// Compat: etcdctl makes the role root and grants it when that is all that is missing.
+/// Enables authentication.
+///
+/// Compat: like etcdctl, creates the root role and grants it to the root user if only that is
+/// missing.
 async fn enable(client: &mut AuthClient<Wire>) -> Result<pb::AuthEnableResponse, ToolError> {
     match client.auth_enable(pb::AuthEnableRequest {}).await {
         Ok(answer) => return Ok(answer.into_inner()),
@@ -412,7 +416,7 @@ fn grants(permission: &Permission, wanted: Type) -> bool {
     permission.perm_type == wanted as i32 || permission.perm_type == Type::Readwrite as i32
 }
 
-/// What etcdctl prints of a role.
+/// Formats a role's permissions as etcdctl prints them.
 fn permissions_text(role: &str, all: &[Permission]) -> String {
     let everything = role == "root" && all.is_empty();
     let mut lines = format!("Role {role}\n");

@@ -1,9 +1,10 @@
-//! `check perf` and `check datascale`: etcdctl's loads and its limits for a verdict.
+//! `check perf` and `check datascale`, with etcdctl's workloads and pass/fail thresholds.
 //!
-//! Invariants: all keys are written below one prefix that was empty before and is emptied again,
-//! even if the check is interrupted; the check is refused if the prefix already holds keys.
+//! Invariants: all keys are written under one prefix, which is empty beforehand and is emptied
+//! afterwards, even if the check is interrupted; the check does not start if the prefix already has
+//! keys.
 //!
-//! Must not know: what the server is.
+//! Must not know: which implementation the server is.
 
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant};
@@ -23,31 +24,31 @@ use super::show::{self, MapBuilder, notice};
 use crate::catalogue::Id;
 use crate::{ToolError, wire};
 
-/// The verbs of `check`.
+/// The subcommands of `check`.
 #[derive(Debug, Subcommand)]
 pub(crate) enum CheckVerb {
-    /// Write at a fixed rate for a minute and judge throughput and latency.
+    /// Write at a fixed rate for a minute, and check throughput and latency.
     Perf(CheckOptions),
-    /// Write many keys and tell how much memory the first endpoint needs for them.
+    /// Write many keys, and report how much memory the first endpoint uses for them.
     Datascale(CheckOptions),
 }
 
-/// Options of both.
+/// Options of `check perf` and `check datascale`.
 #[derive(Debug, Args)]
 pub(crate) struct CheckOptions {
-    /// How hard: s, m, l or xl.
+    /// Size of the workload: s, m, l or xl.
     #[arg(long, default_value = "s")]
     load: Size,
-    /// Where the check's keys are written.
+    /// Prefix under which the check writes its keys.
     #[arg(long)]
     prefix: Option<String>,
-    /// Compact behind the check.
+    /// Compact the history after the check.
     #[arg(long)]
     auto_compact: bool,
-    /// Defragment the endpoints behind the check.
+    /// Defragment the endpoints after the check.
     #[arg(long)]
     auto_defrag: bool,
-    /// Length of `check perf` in place of a minute: a shorter one proves less.
+    /// Duration of `check perf`. A shorter run gives a less reliable result.
     #[arg(long, default_value = "60s", value_parser = show::figures::parse_duration)]
     duration: Duration,
 }
@@ -64,15 +65,16 @@ enum Size {
     Xl,
 }
 
-/// Connections that the clients share; each carries many requests at once.
+/// The number of connections that the clients share. Each carries many concurrent requests.
 const CONNECTIONS: usize = 16;
 
-/// etcdctl's limits: a slower slowest write, or a wider spread, fails.
+/// etcdctl's thresholds in seconds: the check fails if the slowest write or the standard deviation
+/// of the latencies exceeds its threshold.
 const SLOWEST_MAX_S: f64 = 0.5;
 const SPREAD_MAX_S: f64 = 0.1;
 
 impl Size {
-    /// Writes a second and clients of `check perf`.
+    /// Returns the writes per second and the number of clients for `check perf`.
     fn pace(self) -> (u64, usize) {
         match self {
             Self::S => (150, 50),
@@ -82,7 +84,7 @@ impl Size {
         }
     }
 
-    /// Keys and clients of `check datascale`.
+    /// Returns the number of keys and the number of clients for `check datascale`.
     fn keys(self) -> (u64, usize) {
         match self {
             Self::S => (10_000, 50),
@@ -93,7 +95,7 @@ impl Size {
     }
 }
 
-/// What the clients did.
+/// The latencies and errors of all clients, and the duration of the run.
 #[derive(Debug, Default)]
 struct CheckTally {
     latencies_s: Vec<f64>,
@@ -101,15 +103,15 @@ struct CheckTally {
     took_s: f64,
 }
 
-/// What all clients of a check share.
+/// The workload parameters that all clients of a check share.
 struct CheckPlan<'a> {
     prefix: &'a str,
     key_bytes: usize,
     value_bytes: usize,
     clients: usize,
-    /// Writes in all.
+    /// The total number of writes.
     writes: u64,
-    /// Writes a second; none is as fast as it goes.
+    /// The target rate in writes per second, or `None` to write as fast as possible.
     pace: Option<u64>,
 }
 
@@ -256,7 +258,8 @@ async fn write(global: &Global, plan: &CheckPlan<'_>) -> Result<CheckTally, Tool
                     return (latencies_s, errors);
                 }
                 if let Some(pace) = plan.pace {
-                    // Each write has its time, so that a slow one does not slow the others.
+                    // Each write has its own scheduled time, so that a slow write does not delay
+                    // the others.
                     let due = Duration::from_secs_f64(at as f64 / pace as f64);
                     tokio::time::sleep_until(began + due).await;
                 }
@@ -293,12 +296,12 @@ impl CheckPlan<'_> {
     }
 }
 
-/// What is judged.
+/// The statistics that `check perf` compares with its thresholds.
 #[derive(Debug)]
 struct Figures {
     per_s: f64,
     slowest_s: f64,
-    /// The standard deviation.
+    /// The standard deviation of the latencies, in seconds.
     spread_s: f64,
 }
 
@@ -314,7 +317,7 @@ impl Figures {
         }
     }
 
-    /// Why it fails; nothing when it passes.
+    /// Returns the reasons why the check fails, or an empty list if it passes.
     fn verdict(&self, pace: u64, errors: &[String]) -> Vec<String> {
         let mut why = Vec::new();
         if let Some(error) = errors.first() {

@@ -1,7 +1,7 @@
-//! Contexts: named sets of endpoints, TLS files and a user, in a file of the user's own.
+//! Contexts: named sets of endpoints, TLS files and a user name, stored in a per-user file.
 //!
-//! Invariants: the file is written whole or not at all, with mode 0600 in a folder of mode 0700;
-//! no password is ever in it.
+//! Invariants: the file is written atomically, with mode 0600 in a directory with mode 0700; it
+//! never contains a password.
 //!
 //! Must not know: how a context is used.
 
@@ -18,37 +18,37 @@ use super::show::{self, Doc, MapBuilder, Output, Table, notice};
 use crate::ToolError;
 use crate::catalogue::Id;
 
-/// The verbs of `context`.
+/// The subcommands of `context`.
 #[derive(Debug, Subcommand)]
 pub(crate) enum ContextVerb {
-    /// List the contexts; the current one has a star.
+    /// List the contexts. The current one is marked with a star.
     List,
-    /// Make a context the current one.
+    /// Switch to a context.
     Use(Name),
-    /// Make or change a context.
+    /// Create or update a context.
     Set(Set),
     /// Delete a context.
     Delete(Name),
 }
 
-/// A context by its name.
+/// The argument of commands that take a context name.
 #[derive(Debug, Args)]
 pub(crate) struct Name {
     /// The context's name.
     name: String,
 }
 
-/// Options of `context set`; the global flags say what is kept.
+/// Options of `context set`. The values to store come from the global flags.
 #[derive(Debug, Args)]
 pub(crate) struct Set {
     /// The context's name.
     name: String,
-    /// Make it the current one too.
+    /// Also switch to this context.
     #[arg(long)]
     current: bool,
 }
 
-/// One context.
+/// The connection settings stored under one context name.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub(crate) struct CtlContext {
@@ -65,7 +65,7 @@ pub(crate) struct CtlContext {
     pub(crate) insecure_skip_tls_verify: bool,
 }
 
-/// The file.
+/// The content of the contexts file.
 #[derive(Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 struct Contexts {
@@ -73,7 +73,8 @@ struct Contexts {
     contexts: BTreeMap<String, CtlContext>,
 }
 
-/// Where the file is: `ENGRAM_CONTEXTS`, else in the user's config folder.
+/// Returns the path of the contexts file: `ENGRAM_CONTEXTS` if it is set, otherwise a file in the
+/// user's configuration directory.
 fn place() -> Result<PathBuf, ToolError> {
     let set = |name| std::env::var_os(name).filter(|value| !value.is_empty()).map(PathBuf::from);
     set("ENGRAM_CONTEXTS")
@@ -83,7 +84,7 @@ fn place() -> Result<PathBuf, ToolError> {
 }
 
 impl Contexts {
-    /// A missing file is an empty one.
+    /// Reads the contexts file. A missing file is treated as empty.
     fn load(path: &Path) -> Result<Self, ToolError> {
         let bad = |why: String| ToolError::of(Id::Context, format!("{}: {why}", path.display()));
         match fs::read_to_string(path) {
@@ -98,7 +99,7 @@ impl Contexts {
             fs::DirBuilder::new().recursive(true).mode(0o700).create(folder)?;
         }
         let text = serde_json::to_string_pretty(self).map_err(std::io::Error::other)?;
-        // Written beside and moved over, so that a crash leaves the old file.
+        // Write a temporary file and rename it, so that a crash leaves the old file intact.
         let beside = path.with_extension(format!("json.{}", std::process::id()));
         let mut file = fs::OpenOptions::new()
             .write(true)
@@ -122,9 +123,9 @@ impl Contexts {
     }
 }
 
-/// The named context, or else the current one; `None` if no context is current.
+/// Returns the named context, or else the current one, or `None` if no context is current.
 ///
-/// *Errors*: `Context` when the one asked for does not exist or the file cannot be read.
+/// *Errors*: `Context` if the requested context does not exist or the file cannot be read.
 pub(crate) fn chosen(name: Option<&str>) -> Result<Option<CtlContext>, ToolError> {
     let Ok(path) = place() else { return Ok(None) };
     let contexts = Contexts::load(&path)?;
@@ -134,7 +135,8 @@ pub(crate) fn chosen(name: Option<&str>) -> Result<Option<CtlContext>, ToolError
     }
 }
 
-/// Runs a verb; `given` is what the global flags and variables say.
+/// Runs a `context` subcommand. `given` holds the settings from the global flags and environment
+/// variables.
 pub(crate) fn run(output: &Output, verb: ContextVerb, given: CtlContext) -> Result<(), ToolError> {
     let path = place()?;
     let mut contexts = Contexts::load(&path)?;

@@ -1,11 +1,12 @@
-//! `--discovery-srv`: endpoints that the SRV records of a domain name.
+//! `--discovery-srv`: discovers endpoints from the SRV records of a domain.
 //!
 //! ```text
 //! _etcd-client-ssl._tcp.<domain>   https://…
 //! _etcd-client._tcp.<domain>       http://…
 //! ```
 //!
-//! *Source*: etcdctl: names, order and texts. Must not know: any verb.
+//! *Source*: the service names, their order and the messages are etcdctl's. Must not know: any
+//! subcommand.
 
 use clap::{ArgAction, Args};
 use futures::future::BoxFuture;
@@ -13,16 +14,17 @@ use futures::future::BoxFuture;
 use super::show::notice;
 use crate::ToolError;
 
-/// Looks up the hosts and ports of a service in a domain's records. The error is a text for people.
+/// A function that looks up the hosts and ports of a service in a domain's SRV records. Its error
+/// is a human-readable message.
 pub type FindServers =
     fn(service: String, domain: String) -> BoxFuture<'static, Result<Vec<(String, u16)>, String>>;
 
 const GLOBAL: &str = "Global flags";
 
-/// The domain that is asked, if any.
+/// The flags for discovering endpoints through DNS SRV records.
 #[derive(Args, Clone)]
 pub(crate) struct Domain {
-    /// Use the endpoints that the SRV records of this domain name.
+    /// Discover the endpoints from the SRV records of this domain.
     #[arg(
         short = 'd',
         long,
@@ -32,7 +34,7 @@ pub(crate) struct Domain {
         help_heading = GLOBAL
     )]
     discovery_srv: Option<String>,
-    /// Which cluster of that domain: the end of the names of its services.
+    /// Suffix of the SRV service names, which selects one of several clusters in the domain.
     #[arg(
         long,
         global = true,
@@ -41,7 +43,7 @@ pub(crate) struct Domain {
         help_heading = GLOBAL
     )]
     discovery_srv_name: Option<String>,
-    /// Whether endpoints without TLS count, and certificates need not name the domain.
+    /// Accept discovered endpoints without TLS, and certificates that do not name the domain.
     #[arg(
         long,
         global = true,
@@ -62,14 +64,16 @@ impl Domain {
         self.discovery_srv.as_deref().filter(|domain| !domain.is_empty())
     }
 
-    /// Whom the certificates of all endpoints must name, whatever host they are found at.
+    /// Returns the name that every endpoint's certificate must be valid for, regardless of its
+    /// host. This is the discovery domain, unless insecure discovery is enabled.
     pub(crate) fn vouched_for(&self) -> Option<&str> {
         self.given().filter(|_| !self.insecure_discovery)
     }
 
-    /// The endpoints that count; empty when no domain is given, or none of them counts.
+    /// Returns the discovered endpoints. The list is empty if no domain is set, or if all endpoints
+    /// were ignored as insecure.
     ///
-    /// *Errors*: `Connection`: no name server knows any.
+    /// *Errors*: `Connection` if the DNS lookups found no endpoint.
     pub(crate) async fn endpoints(
         &self,
         find_servers: FindServers,

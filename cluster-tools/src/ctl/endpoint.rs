@@ -1,6 +1,6 @@
-//! `endpoint status | health | hashkv`: every endpoint is asked, also beside silent ones.
+//! `endpoint status | health | hashkv`. Every endpoint is queried, even if others do not respond.
 //!
-//! Must not know: which endpoints belong together.
+//! Must not know: which endpoints belong to the same cluster.
 
 use std::time::{Duration, Instant};
 
@@ -22,7 +22,7 @@ use crate::ToolError;
 /// Options of `endpoint`.
 #[derive(Debug, Args)]
 pub(crate) struct EndpointOptions {
-    /// Ask all members of the cluster, not only the endpoints given.
+    /// Query all members of the cluster, not only the specified endpoints.
     #[arg(long, global = true)]
     cluster: bool,
     #[command(subcommand)]
@@ -31,13 +31,13 @@ pub(crate) struct EndpointOptions {
 
 #[derive(Debug, Subcommand)]
 enum EndpointVerb {
-    /// Member, version, size, leader, term and index of each endpoint.
+    /// Show the member ID, version, database size, leader, term and index of each endpoint.
     Status,
-    /// Whether each endpoint commits a read, and has no alarm and no storage fault.
+    /// Check that each endpoint serves a linearizable read and has no alarm or storage fault.
     Health,
-    /// The hash of each endpoint's history of keys.
+    /// Show the hash of each endpoint's key-value history.
     Hashkv {
-        /// The newest revision to hash; 0 is the latest.
+        /// The highest revision to hash; 0 means the latest.
         #[arg(long, default_value_t = 0)]
         rev: i64,
     },
@@ -52,7 +52,7 @@ pub(crate) async fn run(global: &Global, endpoint: EndpointOptions) -> Result<()
     }
 }
 
-/// The status of one endpoint.
+/// Fetches the status of one endpoint.
 pub(crate) async fn status_of(
     global: &Global,
     endpoint: &str,
@@ -61,7 +61,7 @@ pub(crate) async fn status_of(
     Ok(client.status(pb::StatusRequest {}).await?.into_inner())
 }
 
-/// The hash of one endpoint's history up to a revision; 0 is the latest.
+/// Fetches the hash of one endpoint's history up to a revision. Revision 0 means the latest.
 pub(crate) async fn hash_of(
     global: &Global,
     endpoint: &str,
@@ -71,16 +71,16 @@ pub(crate) async fn hash_of(
     Ok(client.hash_kv(pb::HashKvRequest { revision }).await?.into_inner())
 }
 
-/// How well one endpoint is.
+/// The result of a health check of one endpoint.
 #[derive(Debug)]
 pub(crate) struct Health {
     pub(crate) endpoint: String,
     pub(crate) took: Duration,
-    /// Why it is not well.
+    /// The reason why the endpoint is unhealthy, or `None` if it is healthy.
     pub(crate) error: Option<String>,
 }
 
-/// Asks one endpoint for a read that a majority must confirm, and for alarms.
+/// Checks the health of one endpoint with a linearizable read and a query for alarms.
 pub(crate) async fn health_of(global: &Global, endpoint: &str) -> Health {
     let mut took = Duration::ZERO;
     let error = probe(global, endpoint, &mut took).await.err().map(|error| error.to_string());
@@ -94,12 +94,13 @@ async fn probe(global: &Global, endpoint: &str, took: &mut Duration) -> Result<(
     let answer = global.kv_on(wire.clone()).range(request).await;
     *took = began.elapsed();
     match answer {
-        // A refusal went through a majority as well.
+        // A permission error also proves that the member reached a quorum.
         Err(status) if status.code() != Code::PermissionDenied => return Err(status.into()),
         _ => {}
     }
     let mut maintenance = MaintenanceClient::new(wire);
-    // The read touches no file. A user may lack the permission for the status.
+    // The read touches no file, so storage faults are taken from the status. A failed status
+    // request is ignored, because the user may lack the permission for it.
     if let Ok(status) = maintenance.status(pb::StatusRequest {}).await
         && let Some(fault) = status.get_ref().errors.iter().find(|it| it.starts_with("storage: "))
     {
@@ -116,7 +117,7 @@ async fn probe(global: &Global, endpoint: &str, took: &mut Duration) -> Result<(
     Err(ToolError::Unhealthy(format!("Active Alarm(s): {names}")))
 }
 
-/// An alarm as etcd names it.
+/// Returns etcd's name for an alarm type.
 pub(crate) fn alarm_name(kind: i32) -> &'static str {
     match pb::AlarmType::try_from(kind) {
         Ok(pb::AlarmType::Nospace) => "NOSPACE",
@@ -151,7 +152,7 @@ async fn status(global: &Global, targets: &[String]) -> Result<(), ToolError> {
     unhealthy_unless(failed == 0, failed)
 }
 
-/// The status of each endpoint that answered.
+/// The status of each endpoint that responded.
 struct Statuses<'a>(&'a [(&'a String, pb::StatusResponse)]);
 
 impl PrintableAnswer for Statuses<'_> {
@@ -167,7 +168,7 @@ impl PrintableAnswer for Statuses<'_> {
     }
 }
 
-/// How each endpoint is.
+/// The health check result of each endpoint.
 struct Healths<'a>(&'a [Health]);
 
 impl PrintableAnswer for Healths<'_> {
@@ -186,7 +187,7 @@ impl PrintableAnswer for Healths<'_> {
     }
 }
 
-/// The hash of each endpoint that answered.
+/// The hash of each endpoint that responded.
 struct Hashes<'a>(&'a [(&'a String, pb::HashKvResponse)]);
 
 impl PrintableAnswer for Hashes<'_> {
@@ -273,7 +274,7 @@ fn status_table(found: &[(&String, pb::StatusResponse)], names: &MemberNames) ->
     table.text("no endpoint answered")
 }
 
-/// A member's part in the cluster.
+/// Returns a member's role: leader, follower or learner, or "no leader" if it knows of none.
 pub(crate) fn role(answer: &pb::StatusResponse) -> &'static str {
     let member = answer.header.as_ref().map_or(0, |header| header.member_id);
     match (answer.is_learner, answer.leader) {
@@ -286,7 +287,8 @@ pub(crate) fn role(answer: &pb::StatusResponse) -> &'static str {
 
 async fn health(global: &Global, targets: &[String]) -> Result<(), ToolError> {
     let mut all = join_all(targets.iter().map(|endpoint| health_of(global, endpoint))).await;
-    // Compat: etcdctl prints them as they come in; the sick ones go to standard error.
+    // Compat: etcdctl prints the results in arrival order, and unhealthy endpoints to standard
+    // error.
     all.sort_by(|one, other| one.endpoint.cmp(&other.endpoint));
     let failed = all.iter().filter(|health| health.error.is_some()).count();
     global.output.show(

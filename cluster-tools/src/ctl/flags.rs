@@ -1,9 +1,9 @@
-//! etcdctl's global flags and their `ETCDCTL_*` variables.
+//! etcdctl's global flags and their `ETCDCTL_*` environment variables.
 //!
-//! Invariants: a flag beats its variable, and both beat the context; what is given by neither has
-//! etcdctl's default. A password is shown in no help and no error.
+//! Invariants: a flag overrides its variable, and both override the context; a setting that none of
+//! them provides has etcdctl's default. A password never appears in help text or errors.
 //!
-//! Must not know: any verb.
+//! Must not know: any subcommand.
 
 use std::path::PathBuf;
 use std::time::Duration;
@@ -20,14 +20,14 @@ use crate::{CalledAs, ToolError};
 
 const GLOBAL: &str = "Global flags";
 
-/// What every verb understands.
+/// The global flags, which every subcommand accepts.
 ///
-/// Flags that share their name with a verb's argument have ids of their own: clap keeps one value
-/// for an id.
+/// A flag that shares its name with a subcommand's argument has an explicit ID, because clap stores
+/// one value per ID.
 #[derive(Args)]
 pub(crate) struct Flags {
-    /// Client URLs, separated by commas [default: 127.0.0.1:2379]. The first that serves is used:
-    /// learners and members that are silent or have no leader are skipped.
+    /// Comma-separated client URLs [default: 127.0.0.1:2379]. The first usable one is chosen:
+    /// learners, unresponsive members and members without a leader are skipped.
     #[arg(
         long,
         global = true,
@@ -37,7 +37,7 @@ pub(crate) struct Flags {
         help_heading = GLOBAL
     )]
     endpoints: Option<Vec<String>>,
-    /// The context to use in place of the current one.
+    /// The context to use instead of the current one.
     #[arg(
         id = "context-name",
         long = "context",
@@ -47,7 +47,7 @@ pub(crate) struct Flags {
         help_heading = GLOBAL
     )]
     context: Option<String>,
-    /// How answers are written; json and simple are etcdctl's.
+    /// The output format; json and simple match etcdctl's output.
     #[arg(
         short = 'o',
         long,
@@ -60,11 +60,11 @@ pub(crate) struct Flags {
         help_heading = GLOBAL
     )]
     output: Format,
-    /// Write keys and values, and member ids in JSON, in hexadecimal.
+    /// Print keys and values, and member IDs in JSON, in hexadecimal.
     #[arg(long, global = true, env = "ETCDCTL_HEX", help_heading = GLOBAL)]
     hex: bool,
-    /// The user, with a prompt for the password (`name:password` is understood, but others can
-    /// see it in the list of processes).
+    /// The user to authenticate as. Prompts for the password (`name:password` is accepted, but is
+    /// visible to others in the process list).
     #[arg(
         id = "login-user",
         long = "user",
@@ -75,7 +75,7 @@ pub(crate) struct Flags {
         help_heading = GLOBAL
     )]
     user: Option<String>,
-    /// The user's password; better set ETCDCTL_PASSWORD or let it be asked for.
+    /// The user's password. Prefer ETCDCTL_PASSWORD or the prompt.
     #[arg(
         id = "login-password",
         long = "password",
@@ -86,7 +86,7 @@ pub(crate) struct Flags {
         help_heading = GLOBAL
     )]
     password: Option<String>,
-    /// A ready token, such as a JWT, in place of user and password.
+    /// An existing token, such as a JWT, to use instead of a user and password.
     #[arg(
         long,
         global = true,
@@ -96,7 +96,7 @@ pub(crate) struct Flags {
         help_heading = GLOBAL
     )]
     auth_jwt_token: Option<String>,
-    /// The CAs that sign the servers' certificates (PEM); without it, the system's.
+    /// The CA bundle that verifies the servers' certificates (PEM); defaults to the system's CAs.
     #[arg(long, global = true, env = "ETCDCTL_CACERT", value_name = "FILE", help_heading = GLOBAL)]
     cacert: Option<PathBuf>,
     /// The client's certificate (PEM).
@@ -109,7 +109,7 @@ pub(crate) struct Flags {
         help_heading = GLOBAL
     )]
     cert: Option<PathBuf>,
-    /// The client certificate's key (PEM).
+    /// The private key of the client certificate (PEM).
     #[arg(
         id = "tls-key",
         long = "key",
@@ -119,7 +119,7 @@ pub(crate) struct Flags {
         help_heading = GLOBAL
     )]
     key: Option<PathBuf>,
-    /// Whether endpoints without a scheme are plain; `--insecure-transport=false` makes them TLS.
+    /// Connect without TLS to endpoints that have no scheme; `--insecure-transport=false` uses TLS.
     #[arg(
         long,
         global = true,
@@ -133,10 +133,10 @@ pub(crate) struct Flags {
         help_heading = GLOBAL
     )]
     insecure_transport: bool,
-    /// Do not check whose the server's certificate is: for tests only.
+    /// Do not verify the server's certificate. Use this only for testing.
     #[arg(long, global = true, env = "ETCDCTL_INSECURE_SKIP_TLS_VERIFY", help_heading = GLOBAL)]
     insecure_skip_tls_verify: bool,
-    /// How long an answer may take.
+    /// Timeout for each request.
     #[arg(
         long,
         global = true,
@@ -147,7 +147,7 @@ pub(crate) struct Flags {
         help_heading = GLOBAL
     )]
     command_timeout: Duration,
-    /// How long making a connection may take.
+    /// Timeout for establishing a connection.
     #[arg(
         long,
         global = true,
@@ -158,7 +158,7 @@ pub(crate) struct Flags {
         help_heading = GLOBAL
     )]
     dial_timeout: Duration,
-    /// Time between two pings while a call is open; 10s at least, as with etcdctl.
+    /// Interval between keepalive pings during a call; at least 10s is used, as in etcdctl.
     #[arg(
         long,
         global = true,
@@ -169,7 +169,7 @@ pub(crate) struct Flags {
         help_heading = GLOBAL
     )]
     keepalive_time: Duration,
-    /// How long a ping's answer may take.
+    /// Timeout for the response to a keepalive ping.
     #[arg(
         long,
         global = true,
@@ -180,7 +180,7 @@ pub(crate) struct Flags {
         help_heading = GLOBAL
     )]
     keepalive_timeout: Duration,
-    /// The largest request to send, in bytes; 0 is 2 MiB.
+    /// The maximum size of a request, in bytes; 0 means 2 MiB.
     #[arg(
         long,
         global = true,
@@ -190,7 +190,7 @@ pub(crate) struct Flags {
         help_heading = GLOBAL
     )]
     max_request_bytes: usize,
-    /// The largest answer to take, in bytes; 0 is no limit.
+    /// The maximum size of a response, in bytes; 0 means no limit.
     #[arg(
         long,
         global = true,
@@ -200,7 +200,7 @@ pub(crate) struct Flags {
         help_heading = GLOBAL
     )]
     max_recv_bytes: usize,
-    /// Say on standard error what is used.
+    /// Print the endpoints and TLS settings in use to standard error.
     #[arg(long, global = true, env = "ETCDCTL_DEBUG", help_heading = GLOBAL)]
     debug: bool,
     #[command(flatten)]
@@ -208,12 +208,13 @@ pub(crate) struct Flags {
 }
 
 impl Flags {
-    /// Resolves flags, variables and context; asks for a password where one is missing.
-    /// Called `etcdctl`, only a named context counts, not the current one.
+    /// Combines the flags, environment variables and context, and prompts for a missing password.
+    /// When the program is invoked as `etcdctl`, only an explicitly named context applies, not the
+    /// current one.
     ///
     /// *Errors*: `Context`, `TlsFiles`, `Password`.
     pub(crate) fn resolve(self, called: CalledAs) -> Result<Global, ToolError> {
-        // With every endpoint given by hand, a damaged contexts file is not an obstacle.
+        // With explicit endpoints the contexts file is not read, so a corrupt file does no harm.
         let context = match (&self.context, &self.endpoints) {
             (None, Some(_)) => context::CtlContext::default(),
             (None, None) if called != CalledAs::Engram => context::CtlContext::default(),
@@ -263,7 +264,7 @@ impl Flags {
         })
     }
 
-    /// What a context may keep of the flags given.
+    /// Returns the flag values that can be stored in a context.
     pub(crate) fn as_context(&self) -> context::CtlContext {
         context::CtlContext {
             endpoints: self.endpoints.clone().unwrap_or_default(),
@@ -275,13 +276,14 @@ impl Flags {
         }
     }
 
-    /// Only the output format, for verbs that contact no server.
+    /// Returns only the output settings, for subcommands that contact no server.
     pub(crate) fn output(&self) -> Output {
         Output { format: self.output, hex: self.hex }
     }
 }
 
-/// Who asks, by etcdctl's rules: a token, or `name:password`, or a name and a password.
+/// Determines the credentials by etcdctl's rules: a token, `name:password`, or a user name and a
+/// separate password.
 pub(crate) fn login(
     user: Option<String>,
     password: Option<String>,

@@ -1,6 +1,7 @@
-//! The options that every verb gets: endpoints, credentials and output format.
+//! The options that every subcommand receives: endpoints, credentials and output format.
 //!
-//! Must not know: flags, variables or contexts; they are resolved when this is made.
+//! Must not know: flags, environment variables or contexts, which are resolved before these options
+//! are built.
 
 use std::time::Duration;
 
@@ -16,21 +17,21 @@ use crate::{CalledAs, ToolError};
 #[derive(Debug, Clone)]
 pub(crate) struct Global {
     pub(crate) called: CalledAs,
-    /// At least one, in the order to be tried.
+    /// The endpoints in the order in which they are tried. There is at least one.
     pub(crate) endpoints: Vec<String>,
     pub(crate) output: Output,
     pub(crate) dialing: DialOptions,
-    /// The files that `dialing` was made from.
+    /// The TLS files from which `dialing` was built.
     pub(crate) tls_files: tls::Files,
     pub(crate) login: Login,
-    /// How long one answer may take.
+    /// The timeout for one request.
     pub(crate) command_timeout: Duration,
     pub(crate) send_bytes_max: usize,
     pub(crate) receive_bytes_max: usize,
 }
 
 impl Global {
-    /// The same at these endpoints, if there are some.
+    /// Returns these options with the endpoints replaced, unless `endpoints` is empty.
     pub(crate) fn or_at(self, endpoints: Vec<String>) -> Self {
         match endpoints.is_empty() {
             true => self,
@@ -38,41 +39,42 @@ impl Global {
         }
     }
 
-    /// Connects to the first endpoint that serves, and logs in. Learners, members without a leader
-    /// and silent endpoints are skipped if there is a better one.
+    /// Connects to the first usable endpoint and authenticates. Learners, members without a leader
+    /// and unresponsive endpoints are skipped if there is a better endpoint.
     ///
-    /// *Errors*: the last endpoint's failure; what the server says of the user.
+    /// *Errors*: the failure of the last endpoint, or the server's authentication error.
     pub(crate) async fn channel(&self) -> Result<Wire, ToolError> {
         Wire::connect(&self.dialing, &self.endpoints, &self.login).await
     }
 
-    /// A channel to this endpoint, logged in.
+    /// Connects to the given endpoint and authenticates.
     pub(crate) async fn channel_to(&self, endpoint: &str) -> Result<Wire, ToolError> {
         let channel = self.dialing.channel(endpoint).await?;
         let credentials = Credentials::of(&self.login, &channel).await?;
         Ok(Wire::new(channel, credentials))
     }
 
-    /// A key-value client of the first endpoint that answers.
+    /// Returns a KV client for the first usable endpoint.
     pub(crate) async fn kv(&self) -> Result<KvClient<Wire>, ToolError> {
         Ok(self.kv_on(self.channel().await?))
     }
 
-    /// A key-value client with the limits that were asked for.
+    /// Returns a KV client on `wire` with the configured message size limits.
     pub(crate) fn kv_on(&self, wire: Wire) -> KvClient<Wire> {
         KvClient::new(wire)
             .max_decoding_message_size(self.receive_bytes_max)
             .max_encoding_message_size(self.send_bytes_max)
     }
 
-    /// The members, as a majority knows them.
+    /// Returns the member list, using a linearizable request.
     pub(crate) async fn members(&self) -> Result<Vec<Member>, ToolError> {
         let request = MemberListRequest { linearizable: true };
         let mut client = ClusterClient::new(self.channel().await?);
         Ok(client.member_list(request).await?.into_inner().members)
     }
 
-    /// The endpoints given, or with `cluster` those of all started members.
+    /// Returns the configured endpoints or, if `cluster` is set, the client URLs of all started
+    /// members.
     pub(crate) async fn targets(&self, cluster: bool) -> Result<Vec<String>, ToolError> {
         if !cluster {
             return Ok(self.endpoints.clone());

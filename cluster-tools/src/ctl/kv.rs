@@ -1,8 +1,8 @@
-//! `get`, `put`, `del` and `compaction`.
+//! The `get`, `put`, `del` and `compaction` commands.
 //!
-//! Compat: ranges, sort orders and what excludes what are etcdctl's.
+//! Compat: ranges, sort orders and conflicts between flags follow etcdctl.
 //!
-//! Must not know: how an answer is laid out beyond [`super::show`].
+//! Must not know: how a response is formatted, beyond calling [`super::show`].
 
 use std::io::Read as _;
 
@@ -23,28 +23,28 @@ use crate::ToolError;
 pub(crate) struct Get {
     #[command(flatten)]
     range: Range,
-    /// At most this many keys; 0 is no limit.
+    /// The maximum number of keys to return; 0 means no limit.
     #[arg(long, default_value_t = 0, allow_negative_numbers = true)]
     limit: i64,
-    /// The revision to read at; 0 is the latest.
+    /// The revision to read at; 0 means the latest.
     #[arg(long, default_value_t = 0, allow_negative_numbers = true)]
     rev: i64,
     /// `l`inearizable or `s`erializable.
     #[arg(long, value_enum, default_value = "l")]
     consistency: Consistency,
-    /// The direction of `--sort-by`.
+    /// The sort order for `--sort-by`.
     #[arg(long, value_enum, ignore_case = true)]
     order: Option<Order>,
-    /// What the answer is sorted by.
+    /// The field to sort the results by.
     #[arg(long, value_enum, ignore_case = true)]
     sort_by: Option<SortTarget>,
-    /// Keys without their values.
+    /// Print only the keys, without their values.
     #[arg(long, conflicts_with = "count_only")]
     keys_only: bool,
-    /// The number of keys alone.
+    /// Print only the number of keys.
     #[arg(long)]
     count_only: bool,
-    /// Values without their keys, as they are.
+    /// Print only the values, unformatted and without their keys.
     #[arg(long)]
     print_value_only: bool,
     /// Only keys created at or after this revision.
@@ -66,9 +66,9 @@ pub(crate) struct Get {
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
 pub(crate) enum Consistency {
-    /// What a majority has agreed on.
+    /// Linearizable: returns the latest data that a quorum has committed.
     L,
-    /// What the member asked has, which may be behind.
+    /// Serializable: returns the member's local data, which may be stale.
     S,
 }
 
@@ -92,13 +92,13 @@ enum SortTarget {
 pub(crate) struct Put {
     /// The key.
     key: String,
-    /// The value; read from standard input when it is left out. Put `--` before one that begins
-    /// with `-`.
+    /// The value; read from standard input if omitted. Put `--` before a value that starts with
+    /// `-`.
     value: Option<String>,
-    /// The lease to attach, in hexadecimal.
+    /// The ID of the lease to attach, in hexadecimal.
     #[arg(long, value_parser = parse_lease_id, default_value = "0")]
     lease: i64,
-    /// Print what was there before.
+    /// Print the previous key-value pair.
     #[arg(long)]
     prev_kv: bool,
     /// Keep the current value.
@@ -114,11 +114,11 @@ pub(crate) struct Put {
 pub(crate) struct Del {
     #[command(flatten)]
     range: Range,
-    /// Print what was deleted.
+    /// Print the deleted key-value pairs.
     #[arg(long)]
     prev_kv: bool,
-    /// Understood as etcdctl's: there it skips a pause of two seconds before a range is deleted,
-    /// which there is none of here.
+    /// Accepted for compatibility. In etcdctl it skips a two-second delay before a range is
+    /// deleted; Engram has no such delay.
     #[arg(long = "range", hide = true)]
     at_once: bool,
 }
@@ -126,9 +126,9 @@ pub(crate) struct Del {
 /// Options of `compaction`.
 #[derive(Debug, Args)]
 pub(crate) struct Compaction {
-    /// History before this revision is dropped.
+    /// History before this revision is discarded.
     revision: i64,
-    /// Wait until it is gone from the disk too.
+    /// Wait until the compacted history is also removed from disk.
     #[arg(long)]
     physical: bool,
 }
@@ -164,7 +164,7 @@ async fn merged(
     while let Some(part) = stream.message().await? {
         let Some(part) = part.range_response else { continue };
         whole.kvs.extend(part.kvs);
-        // The last chunk alone has these.
+        // Only the last chunk carries the header, `more` and `count`.
         whole.header = part.header.or(whole.header);
         whole.more |= part.more;
         whole.count = whole.count.max(part.count);
@@ -172,7 +172,7 @@ async fn merged(
     Ok(whole)
 }
 
-/// A pair as `simple` writes it: two lines.
+/// Appends a key and its value as two lines, as the `simple` output format prints them.
 pub(crate) fn pair_lines(output: &Output, kv: &KeyValue, into: &mut Vec<u8>) {
     output.raw(&kv.key, into);
     output.raw(&kv.value, into);
@@ -184,7 +184,8 @@ pub(crate) fn range_lines(output: &Output, answer: &RangeResponse) -> Vec<u8> {
     lines
 }
 
-/// Values longer than this are cut in the table of a range; a single key's value never is.
+/// The length at which a value is truncated in the table of a range. The value of a single
+/// requested key is never truncated.
 const VALUE_CHARACTERS_MAX: usize = 100;
 
 pub(crate) fn range_table(
@@ -221,7 +222,7 @@ pub(crate) fn range_table(
 }
 
 impl Get {
-    /// The request, also for the line of a transaction.
+    /// Builds the range request. Also used for a `get` line of a transaction.
     pub(crate) fn request(&self) -> Result<RangeRequest, ToolError> {
         let (key, range_end) = self.range.ends()?;
         for (what, least, most) in [
@@ -233,7 +234,7 @@ impl Get {
                 return Err(ToolError::Usage(text));
             }
         }
-        // Compat: without --order the server sorts upwards, as it does for etcdctl.
+        // Compat: without --order the server sorts in ascending order, as it does for etcdctl.
         let sort_order = match self.order {
             Some(Order::Descend) => 2,
             Some(Order::Ascend) => 1,
@@ -258,7 +259,8 @@ impl Get {
 }
 
 impl Put {
-    /// The request, also for the line of a transaction, which has no standard input to read.
+    /// Builds the put request. `from_input` allows reading a missing value from standard input,
+    /// which is not possible for a `put` line of a transaction.
     pub(crate) fn request(self, from_input: bool) -> Result<PutRequest, ToolError> {
         let value = match self.value {
             Some(value) => value.into_bytes(),
@@ -289,7 +291,7 @@ impl Put {
 }
 
 impl Del {
-    /// The request, also for the line of a transaction.
+    /// Builds the delete request. Also used for a `del` line of a transaction.
     pub(crate) fn request(&self) -> Result<DeleteRangeRequest, ToolError> {
         let (key, range_end) = self.range.ends()?;
         Ok(DeleteRangeRequest {
@@ -360,7 +362,8 @@ pub(crate) async fn compaction(global: &Global, ask: Compaction) -> Result<(), T
         return global.output.whole(&answer);
     }
     global.output.say(
-        // etcdctl prints its line in every format; a document is what was asked for.
+        // etcdctl prints a plain line in every format. Engram prints a document if the user
+        // requested one.
         || answers::headed(answer.header.as_ref()).with("compacted", ask.revision).into(),
         || format!("compacted revision {}", ask.revision),
     )

@@ -1,6 +1,6 @@
 //! `lease grant | revoke | timetolive | list | keep-alive`.
 //!
-//! Must not know: who keeps the time.
+//! Must not know: how the server tracks the expiry of leases.
 
 use std::time::Duration;
 
@@ -20,14 +20,14 @@ use crate::catalogue::Id;
 use crate::wire::Wire;
 use crate::{CalledAs, ToolError};
 
-/// The verbs of `lease`.
+/// The subcommands of `lease`.
 #[derive(Debug, Subcommand)]
 pub(crate) enum LeaseVerb {
-    /// Create a lease of TTL seconds.
+    /// Create a lease that expires after TTL seconds.
     Grant(Grant),
     /// Revoke a lease; its keys are deleted.
     Revoke(OfLease),
-    /// Show how long a lease has left.
+    /// Show the remaining time to live of a lease.
     Timetolive(TimeToLive),
     /// List the leases.
     List,
@@ -43,10 +43,10 @@ pub(crate) struct Grant {
     ttl: i64,
 }
 
-/// A lease by its id.
+/// The argument of commands that take a lease ID.
 #[derive(Debug, Args)]
 pub(crate) struct OfLease {
-    /// The lease's id, in hexadecimal.
+    /// The lease's ID, in hexadecimal.
     #[arg(value_parser = parse_lease_id)]
     id: i64,
 }
@@ -56,7 +56,7 @@ pub(crate) struct OfLease {
 pub(crate) struct TimeToLive {
     #[command(flatten)]
     lease: OfLease,
-    /// Show the attached keys too.
+    /// Also show the attached keys.
     #[arg(long)]
     keys: bool,
 }
@@ -66,7 +66,7 @@ pub(crate) struct TimeToLive {
 pub(crate) struct KeepAlive {
     #[command(flatten)]
     lease: OfLease,
-    /// Renew once and stop.
+    /// Renew the lease once and exit.
     #[arg(long)]
     once: bool,
 }
@@ -170,9 +170,10 @@ async fn keep_alive(global: &Global, wire: Wire, keep: &KeepAlive) -> Result<(),
     }
 }
 
-/// How a command ends that has said already that its lease is gone.
+/// Returns the result of a command that has already reported that its lease no longer exists.
 ///
-/// Compat: etcdctl ends well then, and scripts that call it by its name may count on that.
+/// Compat: etcdctl exits with 0 in this case, and scripts that invoke Engram as `etcdctl` may rely
+/// on that.
 fn gone(called: CalledAs) -> Result<(), ToolError> {
     match called {
         CalledAs::Engram => Err(ToolError::Verdict(1)),
@@ -180,34 +181,36 @@ fn gone(called: CalledAs) -> Result<(), ToolError> {
     }
 }
 
-/// A third of the time to live leaves two more tries before the lease runs out.
+/// Returns the interval between renewals: a third of the TTL, which leaves two more attempts before
+/// the lease expires.
 fn pause(ttl_s: i64) -> Duration {
     Duration::from_millis(u64::try_from(ttl_s).unwrap_or(1).saturating_mul(1000) / 3)
 }
 
-/// Renewals of one lease, on a stream that is opened anew when its token or its endpoint fails.
+/// Renews one lease on a keep-alive stream, which is reopened when its token or its endpoint fails.
 pub(crate) struct Renewal {
     wire: Wire,
     id: i64,
     stream: KeepAliveStream,
 }
 
-/// An open stream.
+/// An open keep-alive stream.
 struct KeepAliveStream {
     requests: mpsc::Sender<LeaseKeepAliveRequest>,
     answers: tonic::Streaming<LeaseKeepAliveResponse>,
-    /// The request that opened the stream is answered first.
+    /// Whether the request that opened the stream still awaits its response. If so, the next
+    /// renewal sends no new request.
     asked: bool,
 }
 
 impl Renewal {
-    /// Opens the stream, with the first renewal.
+    /// Opens the keep-alive stream and sends the first renewal.
     pub(crate) async fn start(wire: Wire, id: i64) -> Result<Self, ToolError> {
         let stream = wire.again(async || KeepAliveStream::open(&wire, id).await).await?;
         Ok(Self { wire, id, stream })
     }
 
-    /// Renews; a TTL of 0 says that the lease is gone.
+    /// Renews the lease once. A TTL of 0 in the response means that the lease no longer exists.
     pub(crate) async fn once(&mut self) -> Result<LeaseKeepAliveResponse, ToolError> {
         let (wire, id, stream) = (&self.wire, self.id, &mut self.stream);
         let mut is_new = true;
@@ -220,7 +223,8 @@ impl Renewal {
         Ok(wire.again(renew).await?)
     }
 
-    /// Renews until the lease is gone or the server is.
+    /// Keeps renewing the lease until it no longer exists or a renewal fails, and returns that
+    /// error.
     pub(crate) async fn keep(mut self) -> ToolError {
         loop {
             match self.once().await {
@@ -244,7 +248,8 @@ impl KeepAliveStream {
 
     async fn once(&mut self, id: i64) -> Result<LeaseKeepAliveResponse, Status> {
         if !std::mem::take(&mut self.asked) {
-            // A stream that was closed says why when it is read.
+            // A send error is ignored, because reading from a closed stream returns the actual
+            // reason.
             let _ = self.requests.send(LeaseKeepAliveRequest { id }).await;
         }
         self.answers.message().await?.ok_or_else(ended)

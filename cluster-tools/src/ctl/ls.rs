@@ -1,8 +1,8 @@
-//! `ls`: keys as a tree of segments between slashes.
+//! `ls`: lists keys as a tree of slash-separated segments.
 //!
-//! Invariants: every read is of one revision and of one page of keys without values; a segment
-//! with more keys than a page is counted by the server and skipped, so that a listing costs in the
-//! order of what it shows.
+//! Invariants: all reads use the same revision, and each returns at most one page of keys without
+//! values; a segment with more keys than fit on a page is counted by the server and skipped, so
+//! that the cost of a listing is proportional to its output.
 //!
 //! Must not know: what the keys mean.
 
@@ -16,33 +16,33 @@ use super::show::{Doc, MapBuilder, Output, Table, answers};
 use crate::ToolError;
 use crate::wire::Wire;
 
-/// Keys in one read.
+/// The maximum number of keys per read.
 const PAGE_KEYS: i64 = 500;
 
 /// Options of `ls`.
 #[derive(Debug, Args)]
 pub(crate) struct Ls {
-    /// What the keys begin with.
+    /// The prefix of the keys to list.
     #[arg(default_value = "")]
     prefix: String,
-    /// How many levels of segments are shown.
+    /// The number of levels of segments to show.
     #[arg(long, default_value_t = 1, value_parser = clap::value_parser!(u16).range(1..=16))]
     depth: u16,
-    /// At most this many lines.
+    /// The maximum number of lines to print.
     #[arg(long, default_value_t = 1000, value_parser = clap::value_parser!(u32).range(1..))]
     limit: u32,
 }
 
-/// A key, or a segment with keys below it.
+/// One line of a listing: a key, or a path segment with keys under it.
 #[derive(Debug, Clone, PartialEq, Eq)]
 struct ListingEntry {
     name: Vec<u8>,
-    /// How many keys are below; none for a key itself.
+    /// The number of keys under the segment, or `None` if the entry is a key.
     below: Option<i64>,
     depth: u16,
 }
 
-/// Reads from one revision.
+/// A reader that pins all its reads to the revision of the first read.
 struct RevisionReader {
     client: KvClient<Wire>,
     revision: i64,
@@ -121,7 +121,7 @@ impl RevisionReader {
         Ok(self.read(request).await?.count)
     }
 
-    /// The entries below a prefix, and below those.
+    /// Appends the entries under a prefix, recursing down to `depth_max`.
     async fn list(
         &mut self,
         prefix: Vec<u8>,
@@ -142,7 +142,7 @@ impl RevisionReader {
         Ok(())
     }
 
-    /// One level: keys, and segments with their counts.
+    /// Returns the entries directly under a prefix: keys, and segments with their key counts.
     async fn level(&mut self, prefix: &[u8]) -> Result<Vec<(Vec<u8>, Option<i64>)>, ToolError> {
         let end = prefix_end(prefix);
         let mut from = if prefix.is_empty() { vec![0] } else { prefix.to_vec() };
@@ -163,7 +163,8 @@ impl RevisionReader {
             if !page.more {
                 break;
             }
-            // The last segment may go on behind the page: the server counts it, we skip it.
+            // The last segment may continue beyond this page. Let the server count its keys, and
+            // skip them.
             if let Some((name, Some(count))) = found.last_mut() {
                 let name = name.clone();
                 *count = self.count(&name).await?;
@@ -188,9 +189,10 @@ impl RevisionReader {
     }
 }
 
-/// The key up to the slash that ends its next segment; none for a key without one.
+/// Returns the key up to and including the slash that ends its next segment, or `None` if there is
+/// no such slash.
 fn segment(key: &[u8], prefix_len: usize) -> Option<&[u8]> {
-    // A slash right behind the prefix begins the segment: `/a` of `/a/b`, `/registry` of `ls /`.
+    // A slash directly after the prefix starts the segment and does not end it: `/a` in `/a/b`.
     let skip = prefix_len + usize::from(key.get(prefix_len) == Some(&b'/'));
     let rest = key.get(skip..)?;
     let slash = rest.iter().position(|byte| *byte == b'/')?;

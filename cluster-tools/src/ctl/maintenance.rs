@@ -1,7 +1,7 @@
-//! `alarm`, `defrag`, `move-leader`, `downgrade` and `snapshot save`.
+//! The `alarm`, `defrag`, `move-leader`, `downgrade` and `snapshot save` commands.
 //!
-//! Invariant: a snapshot is either whole at its place or not there; what is unfinished lies beside
-//! it and is removed.
+//! Invariant: a snapshot file is either complete or absent. The download goes to a temporary file
+//! next to it, which is removed on failure.
 
 use std::path::PathBuf;
 use std::time::Instant;
@@ -22,10 +22,10 @@ use super::show::figures::bytes;
 use super::show::{self, Format, MapBuilder, Output, notice};
 use crate::ToolError;
 
-/// The verbs of `alarm`.
+/// The subcommands of `alarm`.
 #[derive(Debug, Subcommand)]
 pub(crate) enum Alarm {
-    /// List the alarms that are raised.
+    /// List the active alarms.
     List,
     /// Clear all alarms.
     Disarm,
@@ -34,7 +34,7 @@ pub(crate) enum Alarm {
 /// Options of `defrag`.
 #[derive(Debug, Args)]
 pub(crate) struct Defrag {
-    /// All members of the cluster, one after the other.
+    /// Defragment all members of the cluster, one at a time.
     #[arg(long)]
     cluster: bool,
 }
@@ -42,32 +42,32 @@ pub(crate) struct Defrag {
 /// Options of `move-leader`.
 #[derive(Debug, Args)]
 pub(crate) struct MoveLeader {
-    /// The name of the member that shall lead, or its id in hexadecimal.
+    /// The name of the new leader, or its member ID in hexadecimal.
     target: String,
 }
 
-/// The verbs of `downgrade`.
+/// The subcommands of `downgrade`.
 #[derive(Debug, Subcommand)]
 pub(crate) enum Downgrade {
-    /// Say whether the cluster could be downgraded to this version.
+    /// Check whether the cluster can be downgraded to this version.
     Validate(DowngradeTarget),
-    /// Begin a downgrade to this version.
+    /// Start a downgrade to this version.
     Enable(DowngradeTarget),
-    /// Call a downgrade off.
+    /// Cancel a downgrade.
     Cancel,
 }
 
-/// A version to go back to.
+/// The target version of a downgrade.
 #[derive(Debug, Args)]
 pub(crate) struct DowngradeTarget {
-    /// One minor version lower, such as 3.6.
+    /// The target version, which must be one minor version lower, such as 3.6.
     version: String,
 }
 
-/// The verbs of `snapshot`.
+/// The subcommands of `snapshot`.
 #[derive(Debug, Subcommand)]
 pub(crate) enum SnapshotVerb {
-    /// Write a member's database to a file that etcdutl and `engram util` read.
+    /// Save a member's database to a file that etcdutl and `engram util` can read.
     Save {
         /// The file to write.
         file: PathBuf,
@@ -81,7 +81,8 @@ pub(crate) async fn alarm(global: &Global, verb: Alarm) -> Result<(), ToolError>
     let names = MemberNames::for_table(global).await;
     let show = |alarms, none| show_alarms(&global.output, alarms, &names, none);
     let Alarm::Disarm = verb else { return show(&listed, "no alarms") };
-    // Compat: as etcd's client does it, each alarm by itself, and without a header.
+    // Compat: like etcd's client, disarm each alarm separately and return a response without a
+    // header.
     let mut cleared = pb::AlarmResponse::default();
     for alarm in listed.alarms {
         let request = pb::AlarmRequest {
@@ -121,7 +122,7 @@ fn show_alarms(
 }
 
 pub(crate) async fn defrag(global: &Global, defrag: Defrag) -> Result<(), ToolError> {
-    // A rewrite of a large database takes longer than an answer usually may.
+    // Rewriting a large database takes longer than the usual request timeout.
     let mut patient = global.clone();
     patient.dialing.request_timeout = None;
     let mut failed = 0;
@@ -200,7 +201,8 @@ pub(crate) async fn snapshot(global: &Global, verb: SnapshotVerb) -> Result<(), 
     let (size, version) = match saved {
         Ok(saved) => saved,
         Err(error) => {
-            // Unfinished is as good as nothing; what the removal says would hide the reason.
+            // A partial snapshot is useless. An error from removing it is ignored, so that it does
+            // not hide the original error.
             drop(tokio::fs::remove_file(&beside).await);
             return Err(error);
         }
@@ -224,7 +226,8 @@ pub(crate) async fn snapshot(global: &Global, verb: SnapshotVerb) -> Result<(), 
     }
 }
 
-/// Streams the database into a file and syncs it; its size and the server's storage version.
+/// Streams the database into a file and syncs the file. Returns its size and the server's storage
+/// version.
 async fn save(global: &Global, beside: &PathBuf) -> Result<(u64, String), ToolError> {
     let mut client =
         MaintenanceClient::new(global.channel().await?).max_decoding_message_size(usize::MAX);
@@ -241,7 +244,8 @@ async fn save(global: &Global, beside: &PathBuf) -> Result<(u64, String), ToolEr
     }
     out.flush().await?;
     out.sync_all().await?;
-    // Compat: a database of whole sectors, and a SHA-256 behind it.
+    // Compat: a snapshot is a database whose size is a multiple of 512 bytes, followed by a
+    // SHA-256.
     if size % 512 != 32 {
         let text = format!("the snapshot has no checksum behind it ({size} bytes): it was cut off");
         return Err(ToolError::Damaged(text));

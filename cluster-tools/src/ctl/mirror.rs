@@ -1,8 +1,8 @@
-//! `make-mirror`: copies keys to another cluster and keeps following.
+//! `make-mirror`: copies keys to another cluster and then keeps replicating changes.
 //!
-//! Invariants: what one revision changed at the source is one transaction at the destination,
-//! unless it has more operations than `--max-txn-ops`; the base is read at one revision and the
-//! watch begins right behind it. Revisions and leases are not carried over, as `ctl migrate` does.
+//! Invariants: the changes of one source revision become one transaction at the destination, unless
+//! they exceed `--max-txn-ops`; the initial copy is read at one revision, and the watch starts at
+//! the next revision. Unlike `ctl migrate`, the command does not preserve revisions or leases.
 //!
 //! Must not know: what the keys mean.
 
@@ -31,31 +31,31 @@ use crate::wire::{Wire, tls};
 pub(crate) struct MirrorOptions {
     /// The endpoint to copy to.
     destination: String,
-    /// Copy only keys that begin with this.
+    /// Copy only keys with this prefix.
     #[arg(long, default_value = "")]
     prefix: String,
-    /// Begin with the changes of this revision, without a copy of what is there.
+    /// Start replicating at this revision, and skip the initial copy.
     #[arg(long, default_value_t = 0)]
     rev: i64,
-    /// Operations in one transaction at the destination.
+    /// The maximum number of operations in one transaction at the destination.
     #[arg(long, default_value_t = 128, value_parser = clap::value_parser!(u32).range(1..))]
     max_txn_ops: u32,
-    /// What the prefix becomes at the destination.
+    /// The prefix that replaces --prefix at the destination.
     #[arg(long, conflicts_with = "no_dest_prefix")]
     dest_prefix: Option<String>,
     /// Drop the prefix at the destination.
     #[arg(long)]
     no_dest_prefix: bool,
-    /// The client's certificate for the destination (PEM).
+    /// The client certificate for the destination (PEM).
     #[arg(long)]
     dest_cert: Option<PathBuf>,
-    /// Its key (PEM).
+    /// The private key of the client certificate for the destination (PEM).
     #[arg(long)]
     dest_key: Option<PathBuf>,
-    /// The CAs of the destination (PEM).
+    /// The CA bundle that verifies the destination's certificates (PEM).
     #[arg(long)]
     dest_cacert: Option<PathBuf>,
-    /// Whether a destination without a scheme is plain.
+    /// Connect without TLS if the destination has no scheme.
     #[arg(
         long,
         action = ArgAction::Set,
@@ -65,18 +65,18 @@ pub(crate) struct MirrorOptions {
         default_missing_value = "true"
     )]
     dest_insecure_transport: bool,
-    /// The user at the destination, with a prompt for the password.
+    /// The user to authenticate as at the destination. Prompts for the password.
     #[arg(long)]
     dest_user: Option<String>,
-    /// That user's password; others can see it.
+    /// The password of that user. On the command line it is visible to other users.
     #[arg(long, env = "ETCDCTL_DEST_PASSWORD", hide_env_values = true)]
     dest_password: Option<String>,
 }
 
-/// Keys in one read of the base.
+/// The number of keys per page in the initial copy.
 const PAGE_KEYS: i64 = 1000;
 
-/// Time between two lines of progress; etcdctl's.
+/// The interval between progress lines, the same as in etcdctl.
 const PROGRESS: Duration = Duration::from_secs(30);
 
 pub(crate) async fn run(global: &Global, mirror: MirrorOptions) -> Result<(), ToolError> {
@@ -132,7 +132,7 @@ impl MirrorOptions {
         (start, prefix_end(prefix))
     }
 
-    /// The key at the destination.
+    /// Maps a source key to its key at the destination by replacing the prefix.
     fn moved(&self, key: &[u8]) -> Vec<u8> {
         let kept = if self.no_dest_prefix {
             &[]
@@ -142,7 +142,7 @@ impl MirrorOptions {
         [kept, key.strip_prefix(self.prefix.as_bytes()).unwrap_or(key)].concat()
     }
 
-    /// Copies what is there; the revision that it was read at.
+    /// Copies the existing keys, and returns the revision at which they were read.
     async fn base(
         &self,
         source: &Global,

@@ -1,10 +1,11 @@
-//! `engram ctl`: everything etcdctl does, in better words, and what an operator wishes it did.
+//! `engram ctl`: all commands of etcdctl with clearer output, and additional commands for
+//! operators.
 //!
-//! Invariants: it speaks nothing but the published etcd API (and HTTP for metrics), so it works
-//! with the real etcd as well; `-o simple`, `json`, `fields` and `protobuf` are etcdctl's own
-//! output; a command line of etcdctl means the same here.
+//! Invariants: it uses only the public etcd API (and HTTP for metrics), so it also works with etcd;
+//! `-o simple`, `json`, `fields` and `protobuf` match etcdctl's output; an etcdctl command line has
+//! the same meaning here.
 //!
-//! Must not know: how the server is built inside.
+//! Must not know: the server's internals.
 
 mod auth;
 mod check;
@@ -48,8 +49,8 @@ pub use reference::page as reference_page;
 
 const ABOUT_VERSION: &str = env!("CARGO_PKG_VERSION");
 
-/// Talk to a running cluster: everything etcdctl does, contexts, browsing, a live console, safe
-/// replacement of members, and a doctor.
+/// Work with a running cluster: all etcdctl commands, plus contexts, key browsing, a live console,
+/// safe member replacement and diagnostics.
 #[derive(Parser)]
 #[command(
     name = "engram ctl",
@@ -83,16 +84,17 @@ enum CtlVerb {
         after_help = "Examples:\n  engram ctl del greeting\n  engram ctl del --prefix /app/ --prev-kv"
     )]
     Del(kv::Del),
-    /// Browse keys as a tree of segments between slashes, with counts.
+    /// Browse keys as a tree of slash-separated segments, with key counts.
     #[command(after_help = "Examples:\n  engram ctl ls\n  engram ctl ls /registry/ --depth 2")]
     Ls(ls::Ls),
-    /// Run a transaction read from standard input: compares, then, else, parted by empty lines.
+    /// Run a transaction from standard input: comparisons, success requests and failure requests,
+    /// separated by empty lines.
     #[command(
         after_help = "Example:\n  printf 'mod(\"k\") > \"0\"\\n\\nput k again\\n\\nput k first\\n\\n' | engram ctl txn"
     )]
     Txn(txn::Txn),
-    /// Drop history before a revision.
-    // Short as before `completion` was there.
+    /// Discard the history before a revision.
+    // The alias keeps the abbreviation `comp` working, although `completion` has the same prefix.
     #[command(alias = "comp")]
     Compaction(kv::Compaction),
     /// Print changes to a key or a range as they happen.
@@ -100,39 +102,39 @@ enum CtlVerb {
         after_help = "Examples:\n  engram ctl watch --prefix /app/\n  engram ctl watch k --rev 3 --prev-kv\n  engram ctl watch k -- sh -c 'echo \"$ETCD_WATCH_VALUE\"'"
     )]
     Watch(watch::Watch),
-    /// Grant, renew, look at and revoke leases.
+    /// Grant, renew, inspect and revoke leases.
     #[command(subcommand)]
     Lease(lease::LeaseVerb),
-    /// Look at and change the members.
+    /// List and change the members of the cluster.
     #[command(subcommand)]
     Member(member::MemberVerb),
-    /// Ask each endpoint how it is.
+    /// Query the status, health or hash of each endpoint.
     Endpoint(endpoint::EndpointOptions),
-    /// Watch the members live: leader, rates, latencies, lag, sizes, alarms.
+    /// Monitor the members live: leader, request rates, latencies, lag, sizes and alarms.
     Top(top::Top),
-    /// Look for trouble: verdict, evidence and the next command of each finding.
+    /// Check the cluster for problems, and print a verdict, evidence and next step for each check.
     ///
-    /// Ends with 0 when all is well, 1 with warnings, 2 when something needs you now.
+    /// Exits with 0 if the cluster is healthy, 1 on warnings, and 2 on urgent problems.
     Doctor(doctor::Doctor),
     /// List and clear alarms.
     #[command(subcommand)]
     Alarm(maintenance::Alarm),
-    /// Give unused space of the database back, endpoint by endpoint.
+    /// Reclaim unused space in the database, one endpoint at a time.
     Defrag(maintenance::Defrag),
-    /// Hand leadership to another member.
+    /// Transfer the leadership to another member.
     MoveLeader(maintenance::MoveLeader),
     /// Save a member's database to a file.
     #[command(subcommand)]
     Snapshot(maintenance::SnapshotVerb),
-    /// Prepare the cluster for an older version.
+    /// Prepare the cluster for a downgrade to an older version.
     #[command(subcommand)]
     Downgrade(maintenance::Downgrade),
     /// Hold a lock until interrupted, or while a command runs.
     #[command(after_help = "Example:\n  engram ctl lock backup -- ./backup.sh")]
     Lock(session::Lock),
-    /// Take part in an election, or watch one.
+    /// Campaign in a leader election, or observe one.
     Elect(session::Elect),
-    /// Switch authentication on or off.
+    /// Enable or disable authentication.
     #[command(subcommand)]
     Auth(auth::Auth),
     /// Manage users.
@@ -141,33 +143,33 @@ enum CtlVerb {
     /// Manage roles.
     #[command(subcommand)]
     Role(auth::Role),
-    /// Judge a cluster under etcdctl's loads.
+    /// Test a cluster's performance with etcdctl's workloads.
     #[command(subcommand)]
     Check(check::CheckVerb),
-    /// Copy keys to another cluster and keep following.
+    /// Copy keys to another cluster and keep replicating changes.
     #[command(after_help = "Example:\n  engram ctl make-mirror --prefix /app/ http://standby:2379")]
     MakeMirror(mirror::MirrorOptions),
-    /// Copy a running etcd, live, and prove that both sides are equal.
+    /// Copy a running etcd while it serves clients, and verify that both clusters are equal.
     #[command(after_help = "Example:\n  engram ctl migrate --from http://old:2379")]
     Migrate(migrate::Migrate),
-    /// Keep endpoints and certificates under names.
+    /// Save endpoints and certificates as named contexts.
     #[command(
         subcommand,
         after_help = "Example:\n  engram ctl context set prod --endpoints https://a:2379,https://b:2379 --cacert ca.pem\n  engram ctl context use prod"
     )]
     Context(context::ContextVerb),
-    /// Print a completion script; `engram completions` has one for all of engram.
+    /// Print a shell completion script. `engram completions` covers all engram commands.
     Completion {
-        /// bash, zsh or fish.
+        /// The shell: bash, zsh or fish.
         shell: String,
     },
-    /// Print the versions.
+    /// Print the program and API versions.
     Version,
     /// List the global flags.
     Options,
 }
 
-/// The whole command tree, for completions and man pages.
+/// Returns the command tree of `engram ctl`, for shell completions and man pages.
 #[must_use]
 pub fn command() -> clap::Command {
     Ctl::command()
@@ -175,8 +177,8 @@ pub fn command() -> clap::Command {
 
 /// Parses and runs one `engram ctl` command; `arguments` start after the word `ctl`.
 ///
-/// Called `etcdctl` it answers in etcdctl's own form when no other is asked for, and knows of no
-/// context but one that is named.
+/// When the program is invoked as `etcdctl`, the output defaults to etcdctl's format, and a context
+/// applies only if it is named explicitly.
 pub fn run(
     arguments: impl IntoIterator<Item = OsString>,
     called: CalledAs,
@@ -200,10 +202,11 @@ fn command_as(called: CalledAs) -> clap::Command {
     }
 }
 
-/// Help is an answer; anything else that clap says is an error of usage with its id.
+/// Prints help and exits successfully, or reports any other clap error as a usage error with its
+/// ID.
 fn refuse(error: &clap::Error) -> ExitCode {
     if !error.use_stderr() {
-        // A reader that went away is not an error.
+        // A closed output pipe is not an error.
         drop(error.print());
         return ExitCode::SUCCESS;
     }
@@ -261,20 +264,20 @@ async fn dispatch(global: Global, verb: CtlVerb) -> Result<(), ToolError> {
         CtlVerb::Check(check) => check::run(global, check).await,
         CtlVerb::MakeMirror(mirror) => mirror::run(global, mirror).await,
         CtlVerb::Migrate(migrate) => migrate::run(global, migrate).await,
-        // These verbs contact no server and were handled earlier.
+        // These subcommands contact no server and were handled earlier.
         CtlVerb::Context(_) | CtlVerb::Completion { .. } | CtlVerb::Version | CtlVerb::Options => {
             Ok(())
         }
     }
 }
 
-/// The script for the name that the verbs are called under.
+/// Prints the completion script for `engram ctl` for a shell.
 fn completion(shell: &str) -> Result<(), ToolError> {
     let tree = clap::Command::new("engram").subcommand(Ctl::command().name("ctl"));
     show::write(&crate::manual::completions(shell, tree)?)
 }
 
-/// The API that etcdctl of this version speaks.
+/// The API version that the corresponding etcdctl release reports.
 const API_VERSION: &str = "3.7";
 
 fn version(output: &show::Output, called: CalledAs) -> Result<(), ToolError> {
@@ -291,7 +294,7 @@ fn version(output: &show::Output, called: CalledAs) -> Result<(), ToolError> {
     )
 }
 
-/// The flags alone, as `etcdctl options` lists them.
+/// Prints the global flags, like `etcdctl options`.
 fn options() -> Result<(), ToolError> {
     let mut table = show::Table::new(&["FLAG", "VARIABLE", "DEFAULT", "MEANING"]);
     for flag in Ctl::command().get_arguments().filter(|flag| !flag.is_hide_set()) {
@@ -309,8 +312,10 @@ fn options() -> Result<(), ToolError> {
     show::write(table.text("no flags").as_bytes())
 }
 
-/// Compat: Go takes `--prefix=true` and `--prefix=false` for `--prefix`; clap's switches have no
-/// value. What follows `--` is left alone.
+/// Rewrites boolean flags that have a value into plain switches. Arguments after `--` are left
+/// unchanged.
+///
+/// Compat: Go accepts `--prefix=true` and `--prefix=false`, but clap's switches take no value.
 fn plain_booleans(arguments: Vec<OsString>) -> Vec<OsString> {
     let mut switches = BTreeSet::new();
     collect_switches(&Ctl::command(), &mut switches);
@@ -331,8 +336,10 @@ fn plain_booleans(arguments: Vec<OsString>) -> Vec<OsString> {
     arguments.into_iter().filter_map(keep).collect()
 }
 
-/// Compat: Go adds up the endpoints that are given before the verb and after it, as by an alias and
-/// by hand; clap forgets the first.
+/// Merges repeated `--endpoints` flags into one.
+///
+/// Compat: Go combines endpoints given before and after the subcommand, for example by a shell
+/// alias and by hand, whereas clap would drop the first.
 fn one_list_of_endpoints(arguments: Vec<OsString>) -> Vec<OsString> {
     const FLAG: &str = "--endpoints";
     let mut endpoints = Vec::new();

@@ -1,13 +1,14 @@
-//! Running a command of the person's own, for `watch` and `lock`.
+//! Runs a user-supplied command, for `watch` and `lock`.
 //!
-//! Invariant: it gets our standard streams, and its exit code is passed on.
+//! Invariant: the command inherits this process's standard streams, and its exit code is passed on.
 
 use crate::ToolError;
 use crate::catalogue::Id;
 
-/// Runs the words as a command, with more variables.
+/// Runs a command with additional environment variables.
 ///
-/// *Errors*: `Exec` when it cannot be started or is killed; `Verdict` with its exit code.
+/// *Errors*: `Exec` if the command cannot be started or is killed; `Verdict` with its exit code if
+/// that is not 0.
 pub(crate) async fn run(
     words: &[String],
     variables: &[(&'static str, String)],

@@ -1,7 +1,7 @@
-//! Asking a person: passwords without showing them, and yes or no.
+//! Prompts the user for passwords without echoing them.
 //!
-//! Invariants: what is typed as a password is never shown; the terminal is left as it was, also
-//! when the prompt is interrupted. Without a terminal a line is read from standard input.
+//! Invariants: a typed password is never displayed; the terminal mode is restored, even if the
+//! prompt is interrupted. Without a terminal, one line is read from standard input.
 
 use std::io::{BufRead as _, IsTerminal as _};
 
@@ -12,7 +12,7 @@ use super::show::notice;
 use crate::ToolError;
 use crate::catalogue::Id;
 
-/// Asks for a password.
+/// Prompts for a password.
 ///
 /// *Errors*: `Password` if the prompt is interrupted, or if there is no terminal and standard input
 /// is empty.
@@ -20,7 +20,7 @@ pub(crate) fn password(prompt: &str) -> Result<String, ToolError> {
     if !std::io::stdin().is_terminal() {
         return first_line();
     }
-    // The prompt is for the person: standard output may be a file.
+    // The prompt goes to standard error, because standard output may be redirected to a file.
     eprint!("{prompt}");
     enable_raw_mode()?;
     let typed = type_hidden();
@@ -29,9 +29,9 @@ pub(crate) fn password(prompt: &str) -> Result<String, ToolError> {
     typed
 }
 
-/// Asks for a new password, twice.
+/// Prompts for a new password and, on a terminal, for its confirmation.
 ///
-/// *Errors*: `Password` when it is empty or the two differ.
+/// *Errors*: `Password` if the password is empty or the two entries differ.
 pub(crate) fn new_password(user: &str) -> Result<String, ToolError> {
     let first = password(&format!("Password of {user}: "))?;
     if first.is_empty() {
@@ -46,7 +46,7 @@ pub(crate) fn new_password(user: &str) -> Result<String, ToolError> {
     Ok(first)
 }
 
-/// The first line of standard input, for `--interactive=false`.
+/// Reads the first line of standard input, for `--interactive=false`.
 pub(crate) fn first_line() -> Result<String, ToolError> {
     let mut line = String::new();
     if std::io::stdin().lock().read_line(&mut line)? == 0 {

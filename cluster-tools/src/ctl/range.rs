@@ -1,43 +1,44 @@
-//! The ways of naming a range of keys, and ids in hexadecimal.
+//! The arguments that specify a range of keys, and the parsing of hexadecimal lease IDs.
 //!
-//! Must not know: what is done with the range.
+//! Must not know: how the range is used.
 
 use clap::Args;
 use proto::key_range::prefix_end;
 
 use crate::ToolError;
 
-/// A key, a range, a prefix, or everything from a key on.
+/// The keys to operate on: a single key, a range, a prefix, or all keys from a given key on.
 #[derive(Debug, Args)]
 pub(crate) struct Range {
     /// The key, or the first key of the range.
     pub(crate) key: String,
-    /// The first key beyond the range.
+    /// The end of the range (exclusive).
     #[arg(conflicts_with_all = ["prefix", "from_key"])]
     range_end: Option<String>,
-    /// Every key that starts with KEY.
+    /// Select every key that starts with KEY.
     #[arg(long, conflicts_with = "from_key")]
     prefix: bool,
-    /// Every key at or after KEY.
+    /// Select every key at or after KEY.
     #[arg(long)]
     from_key: bool,
 }
 
 impl Range {
-    /// Whether one key is named, not a range.
+    /// Returns whether the arguments select a single key rather than a range.
     pub(crate) fn is_one_key(&self) -> bool {
         self.range_end.is_none() && !self.prefix && !self.from_key
     }
 
-    /// Key and range end as requests have them.
+    /// Returns the key and range end for a request.
     ///
-    /// *Errors*: `Usage` when two ways are mixed, as a line of a transaction can.
+    /// *Errors*: `Usage` if the arguments specify the range in two ways, which is possible in a
+    /// line of a transaction.
     pub(crate) fn ends(&self) -> Result<(Vec<u8>, Vec<u8>), ToolError> {
         ends(&self.key, self.range_end.as_deref(), self.prefix, self.from_key)
     }
 }
 
-/// Key and range end for the four ways of naming a range.
+/// Returns the key and range end for a single key, an explicit range, `--prefix` or `--from-key`.
 pub(crate) fn ends(
     key: &str,
     range_end: Option<&str>,
@@ -48,7 +49,7 @@ pub(crate) fn ends(
         let text = "RANGE_END, --prefix and --from-key exclude each other";
         return Err(ToolError::Usage(text.to_owned()));
     }
-    // Compat: etcd refuses an empty key, so "everything" starts at the smallest key there is.
+    // Compat: etcd rejects an empty key, so a range over all keys starts at the smallest key, `\0`.
     let start = |key: &str| if key.is_empty() { vec![0] } else { key.as_bytes().to_vec() };
     Ok(match (prefix, from_key, range_end) {
         (true, _, _) => (start(key), prefix_end(key.as_bytes())),
@@ -58,7 +59,7 @@ pub(crate) fn ends(
     })
 }
 
-/// A lease id as etcdctl prints and reads it: hexadecimal without a prefix.
+/// Parses a lease ID in etcdctl's format: hexadecimal without `0x`.
 pub(crate) fn parse_lease_id(text: &str) -> Result<i64, String> {
     i64::from_str_radix(text, 16).map_err(|_| format!("bad lease ID {text:?}, expecting ID in Hex"))
 }

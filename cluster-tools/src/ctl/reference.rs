@@ -1,6 +1,6 @@
-//! The page `docs/reference/ctl.md`, made of the command tree.
+//! Generates the page `docs/reference/ctl.md` from the command tree.
 //!
-//! Must not know: what a verb does beyond its help.
+//! Must not know: what a subcommand does, beyond its help text.
 
 use clap::CommandFactory as _;
 
@@ -61,7 +61,7 @@ Engram's followers do not call each other, so between them `links` tests only th
 
 ";
 
-/// The page's text.
+/// Renders the reference page of `engram ctl`.
 #[must_use]
 pub fn page() -> String {
     let root = super::Ctl::command();
@@ -103,7 +103,7 @@ fn rows(command: &clap::Command, path: &str, page: &mut String) {
     }
 }
 
-/// The verb with its arguments, without its flags.
+/// Returns a subcommand's usage line, with its positional arguments but without its flags.
 fn usage(command: &clap::Command, path: &str) -> String {
     let mut usage = path.to_owned();
     for argument in command.get_positionals() {
@@ -118,7 +118,7 @@ fn usage(command: &clap::Command, path: &str) -> String {
     usage
 }
 
-/// A cell of a table cannot hold a bar or a line end.
+/// Formats text for a Markdown table cell, which cannot contain an unescaped `|` or a line break.
 fn one_line(text: &str) -> String {
     text.split_whitespace().collect::<Vec<_>>().join(" ").replace('|', "\\|")
 }

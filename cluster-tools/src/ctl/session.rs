@@ -1,10 +1,13 @@
-//! `lock` and `elect`: a lease that is kept alive, and a queue of keys in the order of creation.
+//! `lock` and `elect`, built on a lease that is kept alive and a queue of keys ordered by create
+//! revision.
 //!
-//! The recipe is etcd's (client/v3/concurrency): a key `NAME/LEASE` per waiter; the smallest create
-//! revision holds the lock or leads; each other waiter waits for its predecessor.
+//! The recipe is etcd's (client/v3/concurrency): each waiter creates a key `NAME/LEASE`; the key
+//! with the lowest create revision holds the lock or is the leader; every other waiter watches its
+//! predecessor.
 //!
-//! Invariant: the key is deleted and the lease revoked on every orderly end. A lock of this kind
-//! does not exclude on its own: what it protects must be fenced by ETCD_LOCK_REV.
+//! Invariant: on every clean exit the key is deleted and the lease is revoked. Such a lock does not
+//! guarantee mutual exclusion by itself: the protected resource must use ETCD_LOCK_REV as a fencing
+//! token.
 
 use clap::Args;
 use proto::etcdserverpb as pb;
@@ -28,10 +31,11 @@ use crate::catalogue::Id;
 pub(crate) struct Lock {
     /// The lock's name.
     name: String,
-    /// The session ends this many seconds after we are gone.
+    /// The session's TTL: the lock is released this many seconds after this process dies.
     #[arg(long, default_value_t = 10)]
     ttl: i64,
-    /// A command to run while the lock is held; it finds ETCD_LOCK_KEY and ETCD_LOCK_REV.
+    /// A command to run while the lock is held. ETCD_LOCK_KEY and ETCD_LOCK_REV are set in its
+    /// environment.
     #[arg(trailing_var_arg = true, allow_hyphen_values = true)]
     exec: Vec<String>,
 }
@@ -41,10 +45,10 @@ pub(crate) struct Lock {
 pub(crate) struct Elect {
     /// The election's name.
     name: String,
-    /// What the leader says; without it, use --listen.
+    /// The value to publish as the leader. Required unless --listen is given.
     #[arg(required_unless_present = "listen", conflicts_with = "listen")]
     proposal: Option<String>,
-    /// Print who leads, again and again.
+    /// Print the current leader and every change of leader.
     #[arg(short, long)]
     listen: bool,
 }
@@ -52,7 +56,7 @@ pub(crate) struct Elect {
 /// The default time to live of etcd's sessions, in seconds.
 const ELECTION_TTL_S: i64 = 60;
 
-/// A place in the queue.
+/// A waiter's position in the queue: its key and that key's create revision.
 struct SessionPlace {
     key: Vec<u8>,
     revision: i64,
@@ -85,7 +89,7 @@ pub(crate) async fn elect(global: &Global, elect: Elect) -> Result<(), ToolError
     in_session(global, &elect.name, proposal.into_bytes(), ELECTION_TTL_S, leading).await
 }
 
-/// Takes a place, waits until it is the first, does `first`, and gives the place back.
+/// Joins the queue, waits to reach its front, runs `first`, and then leaves the queue.
 async fn in_session(
     global: &Global,
     name: &str,
@@ -112,13 +116,14 @@ async fn in_session(
         _ = interrupt.recv() => Ok(()),
         _ = terminate.recv() => Ok(()),
     };
-    // The endpoint may have fallen silent since the last renewal, and a write is sent only once.
+    // Reconnect before revoking the lease: the endpoint may have stopped responding since the last
+    // renewal, and a write is never retried.
     if global.endpoints.len() > 1
         && let Ok(serving) = global.channel().await
     {
         leases = LeaseClient::new(serving);
     }
-    // The key goes with its lease, so this unlocks or resigns too.
+    // Revoking the lease deletes the key, which also releases the lock or resigns the leadership.
     let revoked = leases.lease_revoke(pb::LeaseRevokeRequest { id: lease }).await;
     match (outcome, revoked) {
         (Ok(()), Err(status)) => Err(status.into()),
@@ -182,7 +187,7 @@ impl Session<'_> {
             let revision = answer.header.map_or(0, |header| header.revision);
             self.gone(before.key, revision + 1).await?;
         }
-        // While we waited, our own key may have gone with its lease.
+        // The session's own key may have been deleted while waiting, if its lease expired.
         let own = pb::RangeRequest { key: place.key.clone().into(), ..Default::default() };
         if client.range(own).await?.into_inner().kvs.is_empty() {
             return Err(ToolError::of(Id::SessionLost, "session expired while waiting"));
@@ -230,7 +235,7 @@ fn show_pair(global: &Global, answer: &pb::RangeResponse) -> Result<(), ToolErro
     )
 }
 
-/// Prints the leader now, and each time that it changes.
+/// Prints the current leader of an election, and then every change of leader.
 async fn observe(global: &Global, name: &str) -> Result<(), ToolError> {
     let prefix = format!("{name}/").into_bytes();
     let (mut interrupt, mut terminate) =

@@ -1,9 +1,10 @@
-//! `txn`: compares, then-requests and else-requests, one a line, parted by empty lines.
+//! `txn`: reads comparisons, success requests and failure requests, one per line, in three sections
+//! separated by empty lines.
 //!
-//! The grammar is etcdctl's: `mod("key") > "0"`; requests are `put`, `get` and `del` with their own
-//! flags, with bare, single- or double-quoted words.
+//! The grammar is etcdctl's: a comparison looks like `mod("key") > "0"`; requests are `put`, `get`
+//! and `del` with their usual flags, and with bare, single-quoted or double-quoted words.
 //!
-//! Must not know: how a transaction is run.
+//! Must not know: how a transaction is executed.
 
 use std::io::BufRead;
 
@@ -23,12 +24,12 @@ use crate::catalogue::Id;
 /// Options of `txn`.
 #[derive(Debug, Args)]
 pub(crate) struct Txn {
-    /// Say before each part what is expected.
+    /// Print a prompt before each section of the transaction.
     #[arg(short, long)]
     interactive: bool,
 }
 
-/// A line of requests, read with the verbs' own flags.
+/// One request line of a transaction, parsed with the flags of the corresponding subcommand.
 #[derive(Debug, Parser)]
 #[command(no_binary_name = true, disable_help_flag = true, disable_help_subcommand = true)]
 enum TxnLine {
@@ -65,7 +66,8 @@ fn read(
             let ended = input.read_line(&mut line)? == 0;
             let line = line.trim();
             if line.is_empty() {
-                // Compat: etcdctl wants the empty line also behind the last part.
+                // Compat: etcdctl also requires an empty line after the last section, which is
+                // optional here.
                 if ended && part < PROMPTS.len() - 1 {
                     let text = format!("the transaction ends before its {}", PROMPTS[part + 1]);
                     return Err(bad(text.trim_end_matches(':')));
@@ -86,7 +88,7 @@ fn bad(text: impl Into<String>) -> ToolError {
     ToolError::of(Id::Input, text)
 }
 
-/// `target("key") op "value"`.
+/// Parses a comparison of the form `target("key") op "value"`.
 fn compare(line: &str) -> Result<Compare, ToolError> {
     let malformed = || bad(format!("malformed comparison: {line}"));
     let (target, rest) = line.split_once('(').ok_or_else(malformed)?;

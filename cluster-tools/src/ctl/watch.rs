@@ -1,8 +1,8 @@
-//! `watch`: prints events until it is interrupted or the server cancels.
+//! `watch`: prints events until it is interrupted or the server cancels the watch.
 //!
 //! Invariant: a broken connection does not end the command, but a canceled watch does.
 //!
-//! Must not know: how events are made.
+//! Must not know: how the server produces events.
 
 use std::io::BufRead as _;
 
@@ -30,30 +30,31 @@ pub(crate) struct Watch {
     /// The key, or the first key of the range.
     #[arg(env = "ETCDCTL_WATCH_KEY")]
     key: Option<String>,
-    /// The first key beyond the range.
+    /// The end of the range (exclusive).
     #[arg(env = "ETCDCTL_WATCH_RANGE_END")]
     range_end: Option<String>,
-    /// Every key that starts with KEY.
+    /// Watch every key that starts with KEY.
     #[arg(long)]
     prefix: bool,
-    /// The revision to start at; 0 is from now on.
+    /// The revision to start at; 0 watches only future changes.
     #[arg(long, default_value_t = 0, allow_negative_numbers = true)]
     rev: i64,
-    /// Print what was there before each change.
+    /// Also print the previous value for each change.
     #[arg(long)]
     prev_kv: bool,
-    /// Ask for progress notices on an idle watch.
+    /// Request periodic progress notifications while the watch is idle.
     #[arg(long)]
     progress_notify: bool,
-    /// Read `watch …` and `progress` lines from standard input, all on one stream.
+    /// Read `watch …` and `progress` commands from standard input, and send them on one stream.
     #[arg(short, long)]
     interactive: bool,
-    /// A command to run for each event, after `--`; it finds the event in ETCD_WATCH_… variables.
+    /// A command to run for each event, given after `--`. The ETCD_WATCH_… environment variables
+    /// describe the event.
     #[arg(last = true)]
     exec: Vec<String>,
 }
 
-/// A line of the interactive mode.
+/// One command of the interactive mode.
 #[derive(Debug, Parser)]
 #[command(no_binary_name = true, disable_help_flag = true, disable_help_subcommand = true)]
 enum WatchLine {
@@ -87,7 +88,8 @@ async fn interactive(global: &Global, default_key: Option<String>) -> Result<(),
     // Compat: etcd ends a stream's watches when its request side closes, so old senders are kept.
     let mut earlier = Vec::new();
     let mut lines = typed_lines();
-    // What was asked last, once, for when the stream's token has run out.
+    // The most recent request, kept so that it can be resent once if the stream's token has
+    // expired.
     let mut last = None;
     loop {
         tokio::select! {
@@ -123,12 +125,13 @@ async fn interactive(global: &Global, default_key: Option<String>) -> Result<(),
     }
 }
 
-/// The lines of standard input, read on a thread of its own: nothing else can be waited for there.
+/// Returns a channel with the lines of standard input. They are read on a separate thread, because
+/// reading blocks.
 fn typed_lines() -> mpsc::Receiver<String> {
     let (lines, typed) = mpsc::channel(16);
     std::thread::spawn(move || {
         for line in std::io::stdin().lock().lines() {
-            // The watch that would read it has ended, or standard input has.
+            // The thread stops if reading fails or if the watch that receives the lines has ended.
             let Ok(line) = line else { return };
             if lines.blocking_send(line).is_err() {
                 return;
@@ -218,7 +221,7 @@ fn name(event: &Event) -> &'static str {
     if event.r#type == EventType::Delete as i32 { "DELETE" } else { "PUT" }
 }
 
-/// What a command that is run for an event finds in its environment.
+/// Returns the environment variables that describe an event to the user's command.
 fn variables(revision: i64, event: &Event) -> Vec<(&'static str, String)> {
     let kv = event.kv.clone().unwrap_or_default();
     vec![

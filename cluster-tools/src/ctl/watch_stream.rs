@@ -1,9 +1,10 @@
-//! Watch streams, and a watch that outlives them.
+//! Watch streams, and a watch that resumes on a new stream after a failure.
 //!
-//! Invariant: a watch whose stream breaks or whose endpoint falls silent resumes, also at another
-//! endpoint, after the last event that it returned. No event is lost or returned twice.
+//! Invariant: if a watch's stream breaks or its endpoint stops responding, the watch resumes after
+//! the last event that it returned, possibly at another endpoint. No event is lost or returned
+//! twice.
 //!
-//! Must not know: what the events are used for.
+//! Must not know: how the events are used.
 
 use futures::future::BoxFuture;
 use proto::etcdserverpb::watch_request::RequestUnion;
@@ -19,18 +20,20 @@ use super::show::notice;
 use crate::ToolError;
 use crate::wire::{Wire, is_broken};
 
-/// One watch, on as many streams as it takes.
+/// A watch that opens a new stream and resumes whenever its stream fails.
 pub(super) struct ResumingWatch<'a> {
     global: &'a Global,
-    /// The request for the next stream.
+    /// The create request for the next stream, whose start revision advances as events arrive.
     create: WatchCreateRequest,
-    /// Until the cluster has responded once, a failure may be a wrong flag and is not retried.
+    /// Whether the cluster has responded at least once. Until then a failure may be due to a wrong
+    /// flag, and is not retried.
     has_reached_cluster: bool,
     stream: Option<OpenWatch>,
 }
 
 struct OpenWatch {
-    /// Compat: etcd ends a stream's watches when its request side closes.
+    /// The request sender, kept so that the stream stays open. Compat: etcd ends a stream's watches
+    /// when its request side closes.
     _requests: mpsc::Sender<WatchRequest>,
     responses: mpsc::Receiver<Result<WatchResponse, Status>>,
     silence: BoxFuture<'static, Status>,
@@ -47,7 +50,7 @@ impl<'a> ResumingWatch<'a> {
         Self { has_reached_cluster: true, ..Self::new(global, create) }
     }
 
-    /// Returns the next response, which may be the one that cancels the watch.
+    /// Returns the next watch response, which may be a cancellation by the server.
     pub(super) async fn next(&mut self) -> Result<WatchResponse, ToolError> {
         loop {
             let reason = match self.receive().await {
@@ -73,7 +76,8 @@ impl<'a> ResumingWatch<'a> {
             status = &mut stream.silence => return Err(status.into()),
         };
         self.has_reached_cluster = true;
-        // A batch of the past carries the current revision in its header, not that of its events.
+        // A batch of historical events carries the store's current revision in its header, so the
+        // resume point is taken from the events.
         let seen = match response.events.last().and_then(|event| event.kv.as_ref()) {
             Some(kv) => kv.mod_revision,
             None if response.created && self.create.start_revision > 0 => 0,
@@ -86,7 +90,7 @@ impl<'a> ResumingWatch<'a> {
 
 impl OpenWatch {
     async fn open(global: &Global, create: WatchCreateRequest) -> Result<Self, ToolError> {
-        // A full queue holds the server up, as a slow reader should.
+        // The bounded channel applies backpressure to the server when the reader is slow.
         let (forward, responses) = mpsc::channel(16);
         let wire = connect(global).await?;
         let requests = open(global, wire.clone(), forward);
@@ -96,15 +100,16 @@ impl OpenWatch {
     }
 }
 
-/// Connects without a timeout for requests.
+/// Connects to the cluster without a request timeout.
 pub(super) async fn connect(global: &Global) -> Result<Wire, ToolError> {
     let mut unhurried = global.clone();
     unhurried.dialing.request_timeout = None;
     unhurried.channel().await
 }
 
-/// Opens a stream, whose responses and final error go to `forward`. etcd responds to the call only
-/// with the first created watch, so the call runs in a task and does not hold up the requests.
+/// Opens a watch stream, and sends its responses and its final error to `forward`. etcd responds to
+/// the call only when the first watch is created, so the call runs in a task and does not block the
+/// sending of requests.
 pub(super) fn open(
     global: &Global,
     wire: Wire,
@@ -140,7 +145,7 @@ pub(super) fn ended() -> Status {
     Status::unavailable("the watch stream ended")
 }
 
-/// Sends a request on a stream.
+/// Sends a request on a watch stream.
 pub(super) async fn ask(
     requests: &mpsc::Sender<WatchRequest>,
     union: RequestUnion,

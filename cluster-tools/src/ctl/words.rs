@@ -1,10 +1,11 @@
-//! A line typed by a person as words.
+//! Splits a line of user input into words.
 //!
-//! Compat: etcdctl's rules: words end at blanks; `'…'` is taken as it is; `"…"` has Go's escapes.
+//! Compat: the rules are etcdctl's: whitespace separates words; `'…'` is taken literally; `"…"`
+//! supports Go's escapes.
 
-/// Splits a line.
+/// Splits a line into words.
 ///
-/// *Errors*: why it cannot be split.
+/// *Errors*: a message about an unclosed quote or an invalid escape.
 pub(crate) fn words(line: &str) -> Result<Vec<String>, String> {
     let mut words = Vec::new();
     let mut rest = line.chars().peekable();
@@ -65,12 +66,13 @@ fn escape(rest: &mut impl Iterator<Item = char>) -> Result<char, String> {
     };
     let text: String = rest.take(digits).collect();
     let code = u32::from_str_radix(&text, 16).ok().filter(|_| text.len() == digits);
-    // Above 0x7f `\x` is a byte in Go; here words are text, so it is refused.
+    // In Go, `\x` above 0x7f denotes a raw byte. Words are UTF-8 strings here, so it is rejected.
     let code = code.filter(|code| kind != 'x' || *code < 0x80);
     code.and_then(char::from_u32).ok_or_else(|| format!("bad escape \\{kind}{text}"))
 }
 
-/// Text in double quotes with Go's escapes, as etcdctl gives keys and values to commands it runs.
+/// Quotes bytes with double quotes and Go's escapes, as etcdctl passes keys and values to the
+/// commands that it runs.
 pub(crate) fn quote(bytes: &[u8]) -> String {
     let mut text = String::from("\"");
     for chunk in bytes.utf8_chunks() {

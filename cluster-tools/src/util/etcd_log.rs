@@ -1,8 +1,8 @@
-//! Reads the entries of a stopped etcd's log that are not yet in its database.
+//! Reads the entries of a stopped etcd's write-ahead log that are not yet in its database.
 //!
-//! Invariants: the whole log is read and checked before anything of it is used; log and database
-//! are of one member; every entry that is handed out is known to us.
-//! Must not know: how commands are applied.
+//! Invariants: the whole log is read and validated before any of it is used; the log and the
+//! database belong to the same member; every returned entry is of a kind that Engram knows. Must
+//! not know: how commands are applied.
 
 use std::fs::{self, File};
 use std::path::Path;
@@ -14,48 +14,51 @@ use proto::log::Command;
 use crate::ToolError;
 use crate::catalogue::Id;
 
-/// The end of a history, in commands of ours.
+/// The committed entries in etcd's log that its database lacks, converted to Engram commands.
 #[derive(Debug, Default)]
 pub(super) struct LaterEntries {
-    /// Ids of the cluster and of the member whose log it is.
+    /// The cluster ID and the member ID of the log's owner.
     pub(super) owner: (u64, u64),
-    /// What the database lacks, in order.
+    /// The commands that the database has not applied, in log order.
     pub(super) commands: Vec<Command>,
-    /// Whether one of their entries changes the members.
+    /// Whether any of these entries is a membership change.
     pub(super) changes_members: bool,
-    /// The entries that they come from: behind the first, up to and with the second.
+    /// The index range of the entries: the first index is exclusive and the second is inclusive.
     pub(super) between: (u64, u64),
-    /// The number of later entries; this log does not show whether they were ever committed.
+    /// The number of further entries that are skipped, because this log does not show whether they
+    /// were committed.
     pub(super) given_up: usize,
-    /// A write that a crash cut off, and that was never acknowledged.
+    /// A final write that a crash left incomplete. It was never acknowledged.
     pub(super) torn: Option<TornWrite>,
 }
 
-/// A log that was read once.
+/// An etcd write-ahead log that has been read and validated once.
 pub(super) struct EtcdLog {
     segments: Vec<Segment<File>>,
     survey: Survey,
 }
 
 impl EtcdLog {
-    /// Reads all of a log's files.
+    /// Reads and validates all files of a log.
     ///
-    /// *Errors*: damage, except for an end that a crash tore; missing files.
+    /// *Errors*: files are missing or corrupt. A final write that was torn by a crash is not an
+    /// error.
     pub(super) fn open(directory: &Path) -> Result<Self, ToolError> {
         let mut segments = segments(directory)?;
         let survey = etcd_wal::survey(&mut segments).map_err(|error| refused(directory, &error))?;
         Ok(Self { segments, survey })
     }
 
-    /// The entry that etcd's newest snapshot goes up to: a database that lacks it is not the
-    /// newest.
+    /// Returns the index of etcd's latest snapshot. A database that has not applied that index is
+    /// out of date.
     pub(super) fn snapshot_index(&self) -> u64 {
         self.survey.snapshot.map_or(0, |mark| mark.index)
     }
 
-    /// What comes after a database of these contents.
+    /// Returns the committed entries that follow the last entry applied to the given database.
     ///
-    /// *Errors*: the log is of another member, or does not reach back to the database's end.
+    /// *Errors*: the log belongs to another member, or does not reach back to the database's last
+    /// entry.
     pub(super) fn after(
         mut self,
         directory: &Path,
@@ -107,7 +110,8 @@ impl EtcdLog {
     }
 }
 
-/// A member that is not in the database yet is added by an entry.
+/// Returns whether the log's owner is or was a member. A member that is not in the database yet
+/// must be added by one of the entries.
 fn is_member(contents: &Contents, entries: &[WalEntry], id: u64) -> bool {
     contents.members.is_empty()
         || contents.members.iter().any(|member| member.id == id)

@@ -1,6 +1,6 @@
-//! `util snapshot status` and `util hashkv` of a database file.
+//! `util snapshot status` and `util hashkv` for a database file.
 //!
-//! Must not know: pages, and how a state is stored.
+//! Must not know: the file's pages, or how the state is stored.
 
 use std::fs::Permissions;
 use std::os::unix::fs::PermissionsExt as _;
@@ -13,14 +13,14 @@ use super::restore::{Bump, fill};
 use super::{States, source, state};
 use crate::ToolError;
 
-/// The file in numbers, as `etcdutl snapshot status` prints them.
+/// Prints a database file's statistics, as `etcdutl snapshot status` does.
 pub(super) fn status(path: &Path, format: Format) -> Result<(), ToolError> {
     let database = source::any_file(path)?;
     print::summary(&bbolt::etcd::summary(&database)?, format)
 }
 
-/// The hash of a file's history: the file is imported into a directory that is removed afterwards,
-/// since what counts depends on the index of keys.
+/// Prints the hash of a database file's history. The hash depends on the key index, so the file is
+/// first imported into a temporary directory.
 pub(super) fn hash_kv(
     states: States,
     path: &Path,

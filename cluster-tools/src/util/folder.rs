@@ -1,12 +1,12 @@
-//! A member's data directory, held for one tool while no member runs in it.
+//! Locks a member's data directory for one tool while no member is running in it.
 //!
 //! ```text
-//! <data-dir>/LOCK              held by the member that runs, or by a tool
+//! <data-dir>/LOCK              held by the running member, or by a tool
 //! <data-dir>/member/state/     the state
-//! <data-dir>/member/raft/      the Raft log, unless --wal-dir names another place
+//! <data-dir>/member/raft/      the Raft log, unless --wal-dir is set
 //! ```
 //!
-//! Must not know: what is in state and log.
+//! Must not know: the contents of the state and the log.
 
 use std::fs::{self, DirBuilder, File, TryLockError};
 use std::os::unix::fs::DirBuilderExt as _;
@@ -17,7 +17,7 @@ use clap::Args;
 use crate::ToolError;
 use crate::catalogue::Id;
 
-/// Where a member keeps its files.
+/// The flags that locate a member's files.
 #[derive(Debug, Args)]
 pub(super) struct DataDir {
     /// The member's data directory.
@@ -28,17 +28,19 @@ pub(super) struct DataDir {
     wal_dir: Option<PathBuf>,
 }
 
-/// A data directory that no member uses while this lives.
+/// A locked data directory. No member can use the directory while this value exists.
 #[derive(Debug)]
 pub(super) struct LockedDirectory {
     member: PathBuf,
     wal_dir: Option<PathBuf>,
-    /// Held for its lock; none when no member was ever started there by a release with locks.
+    /// The open lock file, or `None` if no release that uses lock files has ever run in the
+    /// directory.
     _lock: Option<File>,
 }
 
 impl DataDir {
-    /// Locks the directory of a stopped member. *Errors*: it is in use, or not a data directory.
+    /// Locks the directory of a stopped member. *Errors*: the directory is in use, or is not a data
+    /// directory.
     pub(super) fn hold(&self) -> Result<LockedDirectory, ToolError> {
         hold(&self.data_dir, self.wal_dir.clone())
     }
@@ -80,9 +82,10 @@ fn take(lock: &File, data_dir: &Path) -> Result<(), ToolError> {
 }
 
 impl LockedDirectory {
-    /// Removes what [`create`] made, so that the next try finds the directory as it was.
+    /// Removes the files that [`create`] created, so that the next attempt finds the directory as
+    /// it was.
     pub(super) fn abandon(self, data_dir: &Path) {
-        // What cannot be removed is found by the next try, which says so.
+        // Errors are ignored, because the next attempt reports anything that could not be removed.
         let _ = fs::remove_dir_all(&self.member);
         let _ = fs::remove_file(data_dir.join("LOCK"));
         let _ = fs::remove_dir(data_dir);
@@ -92,15 +95,16 @@ impl LockedDirectory {
         self.member.join("state")
     }
 
-    /// Compat: `--wal-dir` names the log's directory itself.
+    /// Returns the Raft log's directory. Compat: `--wal-dir` names that directory itself, not its
+    /// parent.
     pub(super) fn log(&self) -> PathBuf {
         self.wal_dir.clone().unwrap_or_else(|| self.member.join("raft"))
     }
 }
 
-/// Makes a data directory for a member that does not exist yet, and locks it.
+/// Creates and locks a data directory for a new member.
 ///
-/// *Errors*: in etcdutl's words: something is there already.
+/// *Errors*: the data directory is not empty or the WAL directory exists, with etcdutl's messages.
 pub(super) fn create(
     data_dir: &Path,
     wal_dir: Option<PathBuf>,

@@ -1,6 +1,6 @@
-//! `util log-dump` and the log's part of `util verify`.
+//! `util log-dump`, and the part of `util verify` that checks the Raft log.
 //!
-//! Must not know: the bytes of a segment.
+//! Must not know: the binary format of a segment.
 
 use std::path::Path;
 
@@ -9,7 +9,7 @@ use raft::log::{InspectedRecord, LogError, LogReport, inspect};
 use super::line;
 use crate::ToolError;
 
-/// One line a record, then the sum.
+/// Prints one line per log record, followed by a summary.
 pub(super) fn dump(directory: &Path) -> Result<(), ToolError> {
     let mut outcome = Ok(());
     let report = inspect(directory, |record| {
@@ -21,7 +21,7 @@ pub(super) fn dump(directory: &Path) -> Result<(), ToolError> {
     sum(&report.map_err(damaged)?)
 }
 
-/// Reads everything; only the sum is shown.
+/// Reads and validates the whole log, and prints only the summary.
 pub(super) fn verify(directory: &Path) -> Result<(), ToolError> {
     sum(&inspect(directory, |_| ()).map_err(damaged)?)
 }

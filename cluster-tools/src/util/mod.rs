@@ -1,9 +1,10 @@
-//! `engram util`: works on files alone: a stopped member's, and database files of etcd's kind.
+//! `engram util`: offline tools for a stopped member's files and for database files in etcd's
+//! format.
 //!
-//! Invariants: a member's directory is held while a tool is in it, and one in use is refused; only
-//! `defrag` writes into a directory that is there already, and `snapshot restore` and `import` make
-//! new ones, as a start on etcd's does.
-//! Must not know: how to repair anything; damage is named, and the advice is to replace the member.
+//! Invariants: a member's directory is locked while a tool uses it, and a directory that is in use
+//! is rejected; only `defrag` writes to an existing directory, while `snapshot restore` and
+//! `import` create new ones, as does starting a member on etcd's directory. Must not know: how to
+//! repair anything; corruption is reported, with the advice to replace the member.
 
 mod etcd_log;
 mod file;
@@ -31,23 +32,24 @@ use self::print::Format;
 pub use self::take_over::{TakeOver, TakenOver, take_over};
 use crate::{CalledAs, ToolError};
 
-/// Opens the engine in a member's state directory.
+/// A function that opens the storage engine in a member's state directory.
 pub type OpenState = fn(&Path) -> Result<Arc<dyn Engine>, StorageError>;
 
-/// How a member's state is opened; the binary knows which engine that is.
+/// The functions that open a member's state. The binary supplies them, because it chooses the
+/// engine.
 #[derive(Debug, Clone, Copy)]
 pub struct States {
-    /// For reading alone.
+    /// Opens the state read-only.
     pub read: OpenState,
-    /// For writing; an empty one comes into being.
+    /// Opens the state for writing, and creates an empty state if there is none.
     pub write: OpenState,
 }
 
-/// Work on files: etcd's snapshots and data directories, a stopped member's directory.
+/// Work offline with etcd's snapshots and data directories, or with a stopped member's directory.
 #[derive(Debug, Parser)]
 #[command(name = "engram util", disable_version_flag = true)]
 struct Util {
-    /// How answers are written.
+    /// The output format.
     #[arg(short = 'w', long = "write-out", global = true, default_value = "simple")]
     write_out: Format,
     #[command(subcommand)]
@@ -56,28 +58,28 @@ struct Util {
 
 #[derive(Debug, Subcommand)]
 enum UtilVerb {
-    /// Look at a snapshot, or restore it to a new data directory.
+    /// Inspect a snapshot, or restore it to a new data directory.
     #[command(subcommand)]
     Snapshot(SnapshotVerb),
-    /// Make a data directory from a snapshot of etcd, or from a stopped etcd's data directory.
+    /// Create a data directory from an etcd snapshot, or from a stopped etcd's data directory.
     Import(restore::ImportFrom),
-    /// Print where a stopped member stands: revisions, applied entry, digest, log.
+    /// Print the status of a stopped member: revisions, applied entry, digest and log.
     Status(DataDir),
-    /// Print the hash of the history of a database file or of a stopped member.
+    /// Print the hash of the key-value history in a database file or a stopped member.
     Hashkv(HashKv),
     /// Check the log's checksums and chain, and the state's invariants.
     Verify(DataDir),
-    /// Print what is stored.
+    /// Print the contents of a stopped member's log or state.
     #[command(subcommand)]
     Dump(DumpVerb),
-    /// Give the room of removed rows in a stopped member's state back to the file system.
+    /// Reclaim the disk space of deleted data in a stopped member's state.
     Defrag(DataDir),
     /// Print the version.
     Version,
-    /// The same as `dump log`.
+    /// An alias for `dump log`.
     #[command(hide = true)]
     LogDump(DataDir),
-    /// The same as `dump state`.
+    /// An alias for `dump state`.
     #[command(hide = true)]
     StateDump(DataDir),
 }
@@ -95,23 +97,23 @@ enum SnapshotVerb {
 
 #[derive(Debug, Subcommand)]
 enum DumpVerb {
-    /// Every record of the Raft log.
+    /// Print every record of the Raft log.
     Log(DataDir),
-    /// Revisions, applied index, digest, and every key at the latest revision.
+    /// Print the revisions, the applied index, the digest, and every key at the latest revision.
     State(DataDir),
 }
 
-/// What is hashed.
+/// Options of `hashkv`.
 #[derive(Debug, Args)]
 struct HashKv {
     /// A database file, or a stopped member's data directory.
     from: PathBuf,
-    /// The revision up to which is hashed; 0: the latest.
+    /// The highest revision to hash; 0 means the latest.
     #[arg(long, default_value_t = 0)]
     rev: i64,
 }
 
-/// The whole command tree, for completions and man pages.
+/// Returns the command tree of `engram util`, for shell completions and man pages.
 #[must_use]
 pub fn command() -> clap::Command {
     <Util as clap::CommandFactory>::command()
@@ -159,12 +161,12 @@ fn dispatch(util: Util, states: States) -> Result<(), ToolError> {
             state::verify(states.read, &held.state())
         }
         UtilVerb::Defrag(at) => state::defrag(states.write, &at.hold()?.state()),
-        // It was answered before.
+        // `version` was handled earlier.
         UtilVerb::Version => Ok(()),
     }
 }
 
-/// Compat: etcdutl's two lines.
+/// Prints the version. Compat: when invoked as `etcdutl`, prints etcdutl's two lines.
 fn version(called: CalledAs) -> Result<(), ToolError> {
     match called {
         CalledAs::Etcdutl(version) => {
@@ -175,7 +177,8 @@ fn version(called: CalledAs) -> Result<(), ToolError> {
     }
 }
 
-/// A line of a dump; a closed pipe ends the dump without a complaint of its own.
+/// Writes one line to standard output. A closed pipe returns an error that ends the command
+/// silently.
 fn line(text: std::fmt::Arguments<'_>) -> Result<(), ToolError> {
     use std::io::Write;
     Ok(writeln!(std::io::stdout().lock(), "{text}")?)

@@ -1,4 +1,4 @@
-//! The formats of `-w`, as etcdutl has them.
+//! The output formats of `-w`, which match etcdutl's.
 
 use bbolt::etcd::Summary;
 use clap::ValueEnum;
@@ -8,10 +8,10 @@ use store::HashKv;
 use super::line;
 use crate::ToolError;
 
-/// How an answer is written to standard output.
+/// The format in which a result is written to standard output.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
 pub(super) enum Format {
-    /// Values parted by commas.
+    /// Comma-separated values.
     Simple,
     /// One JSON document.
     Json,
@@ -21,7 +21,7 @@ pub(super) enum Format {
     Table,
 }
 
-/// A snapshot in numbers.
+/// Prints a snapshot's hash, revision, key count, size and version.
 pub(super) fn summary(sum: &Summary, format: Format) -> Result<(), ToolError> {
     let size = human_bytes(sum.total_bytes);
     match format {
@@ -53,7 +53,7 @@ pub(super) fn summary(sum: &Summary, format: Format) -> Result<(), ToolError> {
     }
 }
 
-/// A hash of a history.
+/// Prints the hash of a key-value history.
 pub(super) fn hash(hash: &HashKv, format: Format) -> Result<(), ToolError> {
     let HashKv { hash, compact_revision, hash_revision } = *hash;
     match format {
@@ -77,7 +77,7 @@ pub(super) fn hash(hash: &HashKv, format: Format) -> Result<(), ToolError> {
     }
 }
 
-/// One row: bare, or as a table of its own.
+/// Prints one row of values, either comma-separated or as a table with a header.
 fn row(names: &[&str], values: &[String], format: Format) -> Result<(), ToolError> {
     if format != Format::Table {
         return line(format_args!("{}", values.join(", ")));
@@ -100,7 +100,8 @@ fn row(names: &[&str], values: &[String], format: Format) -> Result<(), ToolErro
     line(format_args!("{}", border("└", "┴", "┘")))
 }
 
-/// Compat: etcdutl's sizes: thousands, one digit after the point below ten.
+/// Formats a size. Compat: like etcdutl, uses powers of 1000, with one decimal place for values
+/// below 10.
 fn human_bytes(bytes: u64) -> String {
     const UNITS: [&str; 7] = ["B", "kB", "MB", "GB", "TB", "PB", "EB"];
     if bytes < 10 {

@@ -1,7 +1,8 @@
-//! The end of a history applied: as entries of our own log, by the store itself.
+//! Applies the entries from the end of etcd's log to an imported store, as entries of Engram's own
+//! log.
 //!
-//! Invariants: the same history makes the same state and digest on every member that is made of it;
-//! what etcd refused is refused again and changes nothing.
+//! Invariants: the same history produces the same state and digest on every member that is created
+//! from it; a command that etcd rejected is rejected again and changes nothing.
 
 use proto::log::Batch;
 use store::{AnswerMode, LogId, StorageError, Store};
@@ -10,10 +11,12 @@ use super::etcd_log::LaterEntries;
 use super::line;
 use crate::ToolError;
 
-/// Commands of one entry of ours. One has 1.5 MiB unless etcd's flags say otherwise.
+/// The maximum number of commands per Engram log entry. Each command is at most 1.5 MiB, unless
+/// etcd's flags raised that limit.
 const COMMANDS_MAX: usize = 64;
 
-/// Applies what came later, after the entry that counts as applied. *Durability*: on return.
+/// Applies the entries that the imported database lacks, starting after the log ID `applied`.
+/// *Durability*: the state is durable on return.
 pub(super) fn replay(
     mut store: Store,
     applied: LogId,
@@ -32,12 +35,13 @@ pub(super) fn replay(
 }
 
 impl LaterEntries {
-    /// Reports which log entries were replayed and which were skipped.
+    /// Prints which log entries were replayed and which were skipped.
     pub(super) fn tell(&self) -> Result<(), ToolError> {
         self.remarks().iter().try_for_each(|remark| line(format_args!("{remark}")))
     }
 
-    /// The same, a line each.
+    /// Returns one message each about the replayed entries, a torn write and the skipped entries,
+    /// if there are any.
     pub(super) fn remarks(&self) -> Vec<String> {
         let (after, until) = self.between;
         let applied = (until > after).then(|| {

@@ -1,9 +1,10 @@
-//! `util snapshot restore` and `util import`: a member's data directory made from etcd's file.
+//! `util snapshot restore` and `util import`: create a member's data directory from etcd's database
+//! file.
 //!
-//! Invariants: every revision, version, lease, user and role is kept; what a member needs to start
-//! is written last, so that a directory that was begun and not finished does not start; members
-//! restored from one file with one initial cluster agree on everything.
-//! Must not know: rows of the state, pages of the file.
+//! Invariants: every revision, version, lease, user and role is preserved; the files that a member
+//! needs to start are written last, so that an incomplete directory cannot start; members that are
+//! restored from the same file with the same initial cluster have identical state. Must not know:
+//! the rows of the state or the pages of the file.
 
 use std::net::{SocketAddr, ToSocketAddrs as _};
 use std::path::{Path, PathBuf};
@@ -20,7 +21,7 @@ use super::source::{CheckedDatabase, History};
 use super::{States, folder, line, source};
 use crate::ToolError;
 
-/// Who the restored member is. The names are etcdutl's.
+/// The identity of the restored member. The flag names match etcdutl's.
 #[derive(Debug, Args)]
 pub(super) struct RestoreIdentity {
     /// Human-readable name for this member.
@@ -35,15 +36,15 @@ pub(super) struct RestoreIdentity {
     /// List of this member's peer URLs to advertise to the rest of the cluster.
     #[arg(long, default_value = "http://localhost:2380")]
     initial_advertise_peer_urls: String,
-    /// Path to the output data directory; name.etcd when none is given.
+    /// Path to the output data directory; defaults to name.etcd.
     #[arg(long)]
     data_dir: Option<PathBuf>,
-    /// Path to the Raft log's directory; inside the data directory when none is given.
+    /// Path to the Raft log's directory; defaults to a directory inside the data directory.
     #[arg(long)]
     wal_dir: Option<PathBuf>,
 }
 
-/// What happens to the revision.
+/// Options that increase the revision during a restore.
 #[derive(Debug, Args)]
 pub(super) struct Bump {
     /// How much to increase the latest revision after restore.
@@ -67,12 +68,12 @@ pub(super) struct Restore {
     /// Ignore the snapshot's checksum (required if copied from a data directory).
     #[arg(long)]
     skip_hash_check: bool,
-    /// Has no meaning here: nothing is mapped into memory.
+    /// Accepted for compatibility. It has no effect, because Engram does not memory-map the file.
     #[arg(long, default_value_t = 0, hide = true)]
     initial_memory_map_size: u64,
 }
 
-/// Takes over what a real etcd kept.
+/// Imports the data of an etcd member.
 #[derive(Debug, Args)]
 pub(super) struct ImportFrom {
     /// A snapshot file, or the data directory of a stopped etcd.
@@ -84,7 +85,7 @@ pub(super) struct ImportFrom {
     /// Ignore the snapshot's checksum.
     #[arg(long)]
     skip_hash_check: bool,
-    /// The log's directory of the data directory that is imported, if it is not inside.
+    /// Path to the WAL directory of the imported etcd, if it is not inside its data directory.
     #[arg(long)]
     from_wal_dir: Option<PathBuf>,
 }
@@ -138,7 +139,7 @@ fn restore(
             return Err(error);
         }
     };
-    // Order: the state is durable; now the directory gets its owner.
+    // Order: the log is bound to the member's identity only after the state is durable.
     let log = RealLogFiles::open(&held.log())?;
     raft::bind_restored(&log, &restored, plan.seed)
         .map_err(|error| ToolError::Damaged(error.to_string()))?;
@@ -161,7 +162,7 @@ fn restore(
     ))
 }
 
-/// Copies a checked file into an import, and finishes it.
+/// Copies a validated database file into an import, finishes the import and returns the store.
 pub(super) fn fill(
     mut import: Import,
     database: &CheckedDatabase,
@@ -179,7 +180,8 @@ pub(super) fn fill(
         let raised = raised.ok_or_else(|| {
             ToolError::Usage("--bump-revision raises the revision above its maximum".to_owned())
         })?;
-        // Compat: etcdutl's own mark, byte for byte: an empty row at the raised revision.
+        // Compat: write the same marker as etcdutl, byte for byte: an empty row at the bumped
+        // revision.
         let name = [&raised.to_be_bytes()[..], b"_", &[0; 8]].concat();
         import.change(&name, b"").map_err(damaged)?;
         head.compacted = Some(Revision(raised));
@@ -189,7 +191,7 @@ pub(super) fn fill(
 }
 
 impl Bump {
-    /// The revision stays.
+    /// The options that leave the revision unchanged.
     pub(super) const NONE: Self = Self { bump_revision: 0, mark_compacted: false };
 }
 
@@ -224,7 +226,8 @@ impl RestoreIdentity {
         self.data_dir.clone().unwrap_or_else(|| Path::new(&format!("{}.etcd", self.name)).into())
     }
 
-    /// *Errors*: in etcd's words, where it checks the same.
+    /// Validates the identity flags and builds the restore plan. *Errors*: the messages are etcd's
+    /// where etcd makes the same check.
     fn plan(&self) -> Result<RestorePlan, ToolError> {
         let initial_cluster = cluster(&self.initial_cluster)?;
         let own = urls(&self.initial_advertise_peer_urls)?;
@@ -249,8 +252,8 @@ impl RestoreIdentity {
     }
 }
 
-/// Whether the URLs are the same addresses. Names are looked up where one stands here and its
-/// address there.
+/// Returns whether two lists of URLs refer to the same addresses. Host names are resolved, so that
+/// a name in one list can match an IP address in the other.
 fn lead_to_the_same(one: &[String], other: &[String]) -> bool {
     let read = |urls: &[String]| PeerUrl::read_all(urls.iter().map(String::as_str));
     let (one, other) = (read(one), read(other));
@@ -265,7 +268,8 @@ fn lead_to_the_same(one: &[String], other: &[String]) -> bool {
     one == other || PeerUrl::lead_to_the_same(&places(&one), &places(&other))
 }
 
-/// `a=http://one:2380,b=http://two:2380`; a name that comes again has several URLs.
+/// Parses `--initial-cluster`, such as `a=http://one:2380,b=http://two:2380`. A repeated name gives
+/// a member several URLs.
 fn cluster(text: &str) -> Result<Vec<InitialMember>, ToolError> {
     let mut members: Vec<InitialMember> = Vec::new();
     for part in text.split(',').filter(|part| !part.is_empty()) {
@@ -281,7 +285,8 @@ fn cluster(text: &str) -> Result<Vec<InitialMember>, ToolError> {
     Ok(members)
 }
 
-/// Compat: etcd wants scheme, host and port, and no path.
+/// Parses and validates comma-separated URLs. Compat: etcd requires a scheme, a host and a port,
+/// and no path.
 fn urls(text: &str) -> Result<Vec<String>, ToolError> {
     let check = |url: &str| {
         let refused = |what: &str| ToolError::Usage(format!("{what}: {url}"));

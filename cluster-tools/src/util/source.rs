@@ -1,8 +1,8 @@
-//! Where a history comes from: a snapshot of etcd or of Engram, or a stopped etcd's data directory.
+//! Opens the source of an import: a snapshot of etcd or Engram, or a stopped etcd's data directory.
 //!
-//! Invariant: what is handed out was checked: the checksum at the end, the pages, and all of a data
-//! directory's log, which goes on where the database ends.
-//! Must not know: where the history goes.
+//! Invariant: all returned data has been validated: the trailing checksum, the pages, and a data
+//! directory's whole log, which continues where the database ends. Must not know: where the data is
+//! imported to.
 
 use std::fs::{File, TryLockError};
 use std::path::{Path, PathBuf};
@@ -13,14 +13,14 @@ use super::etcd_log::{EtcdLog, LaterEntries};
 use crate::ToolError;
 use crate::catalogue::Id;
 
-/// A database file, checked.
+/// A database file whose pages have been validated.
 pub(super) type CheckedDatabase = Database<File>;
 
-/// All that was kept somewhere.
+/// All data of an import source: its database and the log entries that follow it.
 pub(super) struct History {
-    /// What was written into the database.
+    /// The data that was written to the database.
     pub(super) database: CheckedDatabase,
-    /// What was only in the log yet.
+    /// The entries that were only in the log.
     pub(super) later: LaterEntries,
 }
 
@@ -39,7 +39,8 @@ impl From<BboltError> for ToolError {
     }
 }
 
-/// Opens a snapshot file. `skip_hash_check`: one without a checksum, or with a wrong one, is taken.
+/// Opens and validates a snapshot file. With `skip_hash_check`, a missing or wrong checksum is
+/// accepted.
 pub(super) fn snapshot(path: &Path, skip_hash_check: bool) -> Result<CheckedDatabase, ToolError> {
     let named = |error: ToolError| match error {
         ToolError::Io(error) => ToolError::Damaged(format!("{}: {error}", path.display())),
@@ -58,7 +59,7 @@ pub(super) fn snapshot(path: &Path, skip_hash_check: bool) -> Result<CheckedData
     open().map_err(named)
 }
 
-/// Opens a file to be looked at: a wrong checksum is an error, a missing one is not.
+/// Opens a database file for inspection. A wrong checksum is an error, but a missing one is not.
 pub(super) fn any_file(path: &Path) -> Result<CheckedDatabase, ToolError> {
     let length = std::fs::metadata(path)
         .map_err(|error| ToolError::Damaged(format!("{}: {error}", path.display())))?
@@ -66,12 +67,14 @@ pub(super) fn any_file(path: &Path) -> Result<CheckedDatabase, ToolError> {
     snapshot(path, !bbolt::has_trailer(length))
 }
 
-/// Opens the database and the log of a stopped etcd's data directory.
+/// Opens the database and the log in a stopped etcd's data directory.
 ///
-/// *Errors*: etcd runs in it; its log is damaged, or of another member than the database.
+/// *Errors*: etcd is running in the directory, or the log is corrupt or belongs to a different
+/// member than the database.
 pub(super) fn data_dir(path: &Path, wal_dir: Option<&Path>) -> Result<History, ToolError> {
     let (member, file_path) = member_and_database(path)?;
-    // Held until the log is read: etcd would write into both.
+    // The lock is held until the log has been read, so that no etcd writes to the database or the
+    // log.
     let file = unused(path, &file_path)?;
     let wal_dir = wal_dir.map_or_else(|| member.join("wal"), Path::to_owned);
     if !wal_dir.is_dir() {
@@ -86,7 +89,8 @@ pub(super) fn data_dir(path: &Path, wal_dir: Option<&Path>) -> Result<History, T
     let mut contents = bbolt::etcd::contents(&database)?;
     let snapshot = log.snapshot_index();
     if snapshot > contents.consistent_index {
-        // Compat: etcd was sent a database, and had not put it into the place of its own yet.
+        // Compat: etcd had received a snapshot database, but had not yet replaced its own database
+        // with it.
         let sent = member.join(format!("snap/{snapshot:016x}.snap.db"));
         let file = File::open(&sent).map_err(|error| {
             let applied = contents.consistent_index;
@@ -112,7 +116,7 @@ fn checked(file: File) -> Result<CheckedDatabase, ToolError> {
     Ok(database)
 }
 
-/// Opens a database that no etcd has open.
+/// Opens a database file with a shared lock. Fails if a running etcd has the file open.
 fn unused(data_dir: &Path, path: &Path) -> Result<File, ToolError> {
     let file = File::open(path)?;
     match file.try_lock_shared() {
@@ -125,7 +129,7 @@ fn unused(data_dir: &Path, path: &Path) -> Result<File, ToolError> {
     }
 }
 
-/// The folder `member`, and the database in it.
+/// Returns the paths of etcd's `member` directory and of the database file in it.
 fn member_and_database(path: &Path) -> Result<(PathBuf, PathBuf), ToolError> {
     for member in [path.join("member"), path.to_owned()] {
         let database = member.join("snap/db");

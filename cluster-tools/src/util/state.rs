@@ -1,6 +1,6 @@
-//! The state's part of `util`: dump, status, hashkv, verify, defrag.
+//! The `util` commands that work on a member's state: dump, status, hashkv, verify and defrag.
 //!
-//! Must not know: rows, families, files, nor which engine holds them.
+//! Must not know: rows, column families, files, or which engine stores them.
 
 use std::path::Path;
 
@@ -11,7 +11,7 @@ use super::print::{self, Format};
 use super::{OpenState, line};
 use crate::ToolError;
 
-/// Keys read at a time.
+/// The number of keys per read.
 const PAGE_KEYS: i64 = 1000;
 
 fn reader(open: OpenState, directory: &Path) -> Result<Reader, ToolError> {
@@ -21,7 +21,8 @@ fn reader(open: OpenState, directory: &Path) -> Result<Reader, ToolError> {
     Ok(store.reader())
 }
 
-/// The state in numbers, then every key at the latest revision with its revisions and sizes.
+/// Prints a summary of the state, then every key at the latest revision with its revisions and
+/// size.
 pub(super) fn dump(open: OpenState, directory: &Path) -> Result<(), ToolError> {
     let reader = reader(open, directory)?;
     summary(&reader)?;
@@ -54,12 +55,12 @@ pub(super) fn dump(open: OpenState, directory: &Path) -> Result<(), ToolError> {
     }
 }
 
-/// The state in numbers alone.
+/// Prints only the summary of the state.
 pub(super) fn summary_of(open: OpenState, directory: &Path) -> Result<(), ToolError> {
     summary(&reader(open, directory)?)
 }
 
-/// The hash of the history.
+/// Opens a state directory and prints the hash of its key-value history.
 pub(super) fn hash_kv(
     open: OpenState,
     directory: &Path,
@@ -69,7 +70,7 @@ pub(super) fn hash_kv(
     print_hash(&reader(open, directory)?, revision, format)
 }
 
-/// The hash of the history up to a revision; 0: the latest.
+/// Prints the hash of the key-value history up to a revision. Revision 0 means the latest.
 pub(super) fn print_hash(reader: &Reader, revision: i64, format: Format) -> Result<(), ToolError> {
     let hash = reader
         .hash_kv(store::Revision(revision))
@@ -77,7 +78,7 @@ pub(super) fn print_hash(reader: &Reader, revision: i64, format: Format) -> Resu
     print::hash(&hash, format)
 }
 
-/// Rewrites the state's files without what was removed.
+/// Rewrites the state's files to reclaim the space of deleted data.
 pub(super) fn defrag(open: OpenState, directory: &Path) -> Result<(), ToolError> {
     let reader = reader(open, directory)?;
     let before = reader.sizes().total_bytes;
@@ -86,7 +87,8 @@ pub(super) fn defrag(open: OpenState, directory: &Path) -> Result<(), ToolError>
     line(format_args!("state: {before} bytes before, {after} bytes now"))
 }
 
-/// Opening checks the index against the rows; hashing reads every row.
+/// Verifies the state. Opening it checks the index against the stored rows, and hashing it reads
+/// every row.
 pub(super) fn verify(open: OpenState, directory: &Path) -> Result<(), ToolError> {
     let reader = reader(open, directory)?;
     summary(&reader)?;

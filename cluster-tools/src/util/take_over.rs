@@ -1,8 +1,8 @@
-//! A stopped etcd's data directory made a member's, for the member that starts on it.
+//! Converts a stopped etcd's data directory when an Engram member starts on it.
 //!
-//! Invariants: nothing is written into the directory that is read; cluster, members and their ids
-//! stay; members that cannot have the same history are refused.
-//! Must not know: where the member is to live in the end.
+//! Invariants: nothing is written to the source directory; the cluster, its members and their IDs
+//! are preserved; a member whose history may differ from that of its peers is rejected. Must not
+//! know: the final location of the member's files.
 
 use std::fs::DirBuilder;
 use std::os::unix::fs::DirBuilderExt as _;
@@ -18,36 +18,36 @@ use super::restore::{Bump, damaged, fill};
 use super::{States, source};
 use crate::ToolError;
 
-/// What is taken over, and where it goes.
+/// The source and destination directories for taking over an etcd member's data.
 #[derive(Debug)]
 pub struct TakeOver<'a> {
     /// etcd's data directory.
     pub from: &'a Path,
-    /// Its log's directory, when that is not inside.
+    /// etcd's WAL directory, if it is not inside the data directory.
     pub from_wal_dir: Option<&'a Path>,
-    /// A directory for the state; it is made.
+    /// The directory for the new state, which is created if necessary.
     pub state: PathBuf,
-    /// A directory for the log, without one of ours.
+    /// The directory for the new Raft log. It must not already contain an Engram log.
     pub log: PathBuf,
-    /// Forget all other members.
+    /// Whether to drop all other members and start as a single-member cluster.
     pub alone: bool,
 }
 
-/// What was taken over.
+/// The result of taking over an etcd member's data.
 #[derive(Debug)]
 pub struct TakenOver {
-    /// The newest revision.
+    /// The latest revision of the imported data.
     pub revision: i64,
-    /// Keys that live.
+    /// The number of keys at the latest revision.
     pub keys: u64,
-    /// What is to be said of etcd's log, a line each.
+    /// Messages for the operator about etcd's log, one line each.
     pub remarks: Vec<String>,
 }
 
-/// Reads etcd's directory and writes a member's state and log.
+/// Reads etcd's data directory and writes an Engram member's state and log.
 ///
-/// *Errors*: etcd runs there, its files are damaged, or its member is one of several that went on
-/// for themselves. *Durability*: on return.
+/// *Errors*: etcd is running in the directory, its files are corrupt, or it is one of several
+/// members whose logs may have diverged. *Durability*: the files are durable on return.
 pub fn take_over(states: States, plan: &TakeOver<'_>) -> Result<TakenOver, ToolError> {
     let history = source::data_dir(plan.from, plan.from_wal_dir)?;
     let contents = bbolt::etcd::contents(&history.database)?;
@@ -61,7 +61,7 @@ pub fn take_over(states: States, plan: &TakeOver<'_>) -> Result<TakenOver, ToolE
     let import = Import::new(engine, restored.applied, restored.membership.clone());
     let store = fill(import.map_err(damaged)?, &history.database, &Bump::NONE)?;
     let store = replay(store, restored.applied, &history.later)?;
-    // Order: the state is durable; now the directory gets its owner.
+    // Order: the log is bound to the member's identity only after the state is durable.
     let log = RealLogFiles::open(&plan.log)?;
     raft::bind_restored(&log, &restored, rand::random())
         .map_err(|error| ToolError::Damaged(error.to_string()))?;
@@ -73,7 +73,8 @@ pub fn take_over(states: States, plan: &TakeOver<'_>) -> Result<TakenOver, ToolE
     })
 }
 
-/// The members that begin with the same history as this one.
+/// Returns the voters of the new cluster, which must all start with the same history as this
+/// member.
 fn voters<'a>(
     contents: &'a Contents,
     later: &LaterEntries,
@@ -88,7 +89,8 @@ fn voters<'a>(
     if plan.alone || voters.len() == 1 {
         return Ok(vec![own]);
     }
-    // `etcdutl snapshot restore` writes an entry for each member; a member that ran since has more.
+    // `etcdutl snapshot restore` writes one entry per member, so a member with more entries has run
+    // since the restore.
     let founding = voters.len() as u64;
     let is_restored = contents.consistent_index == founding && later.between.1 == founding;
     if is_restored {

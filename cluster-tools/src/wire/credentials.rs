@@ -1,6 +1,7 @@
-//! The client's token: fetched with the password, if there is one, and again when it expires.
+//! The client's auth token, which is obtained with the password, if there is one, and renewed when
+//! it expires.
 //!
-//! Invariant: a password is in no message, no error and no debug output.
+//! Invariant: a password never appears in a message, an error or debug output.
 
 use std::sync::{Arc, PoisonError, RwLock};
 
@@ -13,7 +14,7 @@ use tonic::{Code, Status};
 use crate::ToolError;
 use crate::catalogue::Id;
 
-/// What is asked for when a channel is opened.
+/// The credentials with which the client authenticates when it opens a channel.
 #[derive(Clone, Default)]
 pub(crate) enum Login {
     /// No credentials.
@@ -21,7 +22,7 @@ pub(crate) enum Login {
     Nobody,
     /// A user with a password.
     Password { user: String, password: String },
-    /// A ready token, such as a JWT.
+    /// An existing token, such as a JWT.
     Token(String),
 }
 
@@ -35,7 +36,7 @@ impl std::fmt::Debug for Login {
     }
 }
 
-/// The token of each request; all clones have the same.
+/// The auth token that is sent with each request. All clones share it.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct Credentials {
     login: Arc<Login>,
@@ -45,9 +46,9 @@ pub(crate) struct Credentials {
 impl Credentials {
     /// Logs in on this channel.
     ///
-    /// Compat: a password is let pass where authentication is off, as etcd's own client does.
+    /// Compat: as in etcd's client, a password is ignored if authentication is disabled.
     ///
-    /// *Errors*: what the server says of the user and the password.
+    /// *Errors*: the server's authentication error.
     pub(crate) async fn of(login: &Login, channel: &Channel) -> Result<Self, ToolError> {
         let credentials = Self { login: Arc::new(login.clone()), token: Arc::default() };
         match login {
@@ -58,12 +59,12 @@ impl Credentials {
         Ok(credentials)
     }
 
-    /// Whether there is a password to log in again with.
+    /// Returns whether there is a password with which to log in again.
     pub(crate) fn can_renew(&self) -> bool {
         matches!(*self.login, Login::Password { .. })
     }
 
-    /// Logs in again where there is a password to do it with.
+    /// Logs in again to get a new token. Does nothing if there is no password.
     pub(crate) async fn renew(&self, channel: &Channel) -> Result<(), ToolError> {
         let Login::Password { user, password } = &*self.login else { return Ok(()) };
         let request = AuthenticateRequest { name: user.clone(), password: password.clone() };
@@ -82,7 +83,7 @@ impl Credentials {
         Ok(())
     }
 
-    /// Puts the token into a request's headers.
+    /// Adds the token to a request's headers.
     pub(crate) fn put(&self, headers: &mut http::HeaderMap) {
         if let Some(token) = &*self.token.read().unwrap_or_else(PoisonError::into_inner) {
             headers.insert(proto::metadata::TOKEN, token.clone());
@@ -94,11 +95,10 @@ fn is_not_enabled(status: &Status) -> bool {
     status.code() == Code::FailedPrecondition && status.message().contains("not enabled")
 }
 
-/// Whether a new token may help: the old one has run out, users have changed since, or
-/// authentication was switched on after a login that found it off.
+/// Returns whether a new token may fix the error: the old token has expired, the users have changed
+/// since it was issued, or authentication was enabled after the login.
 ///
-/// # Source
-/// etcd's client (`retry_interceptor.go`).
+/// *Source*: etcd's client (`retry_interceptor.go`).
 pub(crate) fn is_stale(status: &Status) -> bool {
     const STALE: [&str; 3] =
         ["invalid auth token", "revision of auth store is old", "user name is empty"];

@@ -1,10 +1,10 @@
-//! The endpoints that a command was given: which one is in use, and when another takes its place.
+//! Tracks which of a command's endpoints is in use, and fails over to another.
 //!
-//! Invariant: an endpoint counts as silent only if it leaves a probe on a new connection without a
-//! response while another endpoint serves several. A slow request or an overloaded machine is
-//! therefore no reason to leave it.
+//! Invariant: an endpoint counts as unresponsive only if a probe on a new connection gets no
+//! response while another endpoint serves several probes. A slow request or an overloaded machine
+//! therefore causes no failover.
 //!
-//! Must not know: what is requested.
+//! Must not know: the requests that are sent.
 
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
@@ -15,19 +15,19 @@ use super::DialOptions;
 use super::probe::{Candidate, Readiness, choose};
 use crate::ToolError;
 
-/// The pause before another endpoint is tried.
+/// The delay before the next endpoint is tried.
 const PAUSE: Duration = Duration::from_millis(25);
-/// How long a read is tried at one endpoint after the other.
+/// The total time for which a read is retried across the endpoints.
 ///
-/// # Source
-/// etcd's client gives up after a hundred tries with this pause between them (`options.go`).
+/// *Source*: etcd's client gives up after 100 attempts that are 25 ms apart (`options.go`).
 const RETRY_TIME: Duration = Duration::from_millis(2500);
-/// The pause between two probes of one endpoint.
+/// The interval between two probes of one endpoint.
 const PROBE_INTERVAL: Duration = Duration::from_millis(250);
-/// How many probes another endpoint serves before the one in use counts as silent.
+/// The number of probes that another endpoint must serve before the current one counts as
+/// unresponsive.
 const SILENT_AFTER_PROBES: usize = 3;
 
-/// The channel in use, and how to open the next. Clones share both.
+/// The channel in use, and the endpoint list and options for opening another. Clones share both.
 #[derive(Debug, Clone)]
 pub(crate) struct Endpoints {
     current: Arc<Mutex<Current>>,
@@ -42,12 +42,12 @@ struct Current {
 }
 
 impl Endpoints {
-    /// This endpoint and no other.
+    /// Wraps a single channel, with no other endpoint to fail over to.
     pub(super) fn one(channel: Channel) -> Self {
         Self { current: Arc::new(Mutex::new(Current { channel, index: 0 })), all: None }
     }
 
-    /// Connects to the first endpoint of the list that serves.
+    /// Connects to the first usable endpoint in the list.
     pub(super) async fn connect(dialing: &DialOptions, list: &[String]) -> Result<Self, ToolError> {
         let current = Arc::new(Mutex::new(connect_from(dialing, list, 0).await?));
         Ok(Self { current, all: Some(Arc::new((dialing.clone(), list.to_vec()))) })
@@ -57,24 +57,25 @@ impl Endpoints {
         self.current.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// The channel in use.
+    /// Returns the channel that is currently in use.
     pub(super) fn channel(&self) -> Channel {
         self.current().channel.clone()
     }
 
-    /// Whether there is another endpoint to turn to.
+    /// Returns whether there is another endpoint to fail over to.
     pub(super) fn has_several(&self) -> bool {
         self.all.as_ref().is_some_and(|all| all.1.len() > 1)
     }
 
-    /// How long a read may go from one endpoint to the next; zero without a list.
+    /// Returns how long a read may be retried across endpoints, or zero if there is no endpoint
+    /// list.
     pub(super) fn retry_time(&self) -> Duration {
         self.all.as_ref().map_or(Duration::ZERO, |all| {
             all.0.request_timeout.map_or(RETRY_TIME, |longest| longest.min(RETRY_TIME))
         })
     }
 
-    /// Goes on to the next endpoint that serves, after a pause.
+    /// Waits briefly, then switches to the next usable endpoint.
     pub(super) async fn next(&self) {
         let Some((dialing, list)) = self.all.as_deref() else { return };
         tokio::time::sleep(PAUSE).await;
@@ -84,7 +85,8 @@ impl Endpoints {
         }
     }
 
-    /// Completes when the endpoint in use has fallen silent and another one has taken its place.
+    /// Completes once the current endpoint has stopped responding and another endpoint has replaced
+    /// it.
     pub(super) async fn fail_over(&self) {
         let Some((dialing, list)) = self.all.as_deref().filter(|_| self.has_several()) else {
             return std::future::pending().await;
@@ -106,7 +108,8 @@ impl Endpoints {
     }
 }
 
-/// Connects to the best endpoint, preferring those from `first` on. A sole endpoint is not probed.
+/// Connects to the best endpoint, trying them in order from index `first`. If there is only one
+/// endpoint, it is not probed.
 async fn connect_from(
     dialing: &DialOptions,
     list: &[String],
@@ -120,7 +123,8 @@ async fn connect_from(
     Ok(Current { channel, index })
 }
 
-/// Completes when an endpoint responds to a probe. `known` is the connection of the last probe.
+/// Completes when the endpoint at `index` responds to a probe. `known` is the connection of the
+/// previous probe, which is tried first.
 async fn until_alive(
     dialing: &DialOptions,
     list: &[String],

@@ -1,6 +1,6 @@
-//! One GET over HTTP/1.0: enough for `/metrics`, `/health` and `/version`.
+//! A minimal HTTP/1.0 GET client, sufficient for `/metrics`, `/health` and `/version`.
 //!
-//! Invariants: the answer is read up to [`BODY_BYTES_MAX`]; the whole exchange ends by the
+//! Invariants: at most [`BODY_BYTES_MAX`] of the response are read; the whole exchange ends by the
 //! deadline.
 //!
 //! Must not know: what the body means.
@@ -13,20 +13,20 @@ use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use super::{Address, DialOptions, innermost, open};
 use crate::ToolError;
 
-/// More than any member's metrics.
+/// The maximum size of a response, which exceeds the size of any member's metrics.
 const BODY_BYTES_MAX: u64 = 32 << 20;
 
-/// An answer of status 200.
+/// A successful HTTP response, with status 200.
 #[derive(Debug)]
 pub(crate) struct FetchedPage {
-    /// The server's clock from its `Date` header, to the second.
+    /// The `Date` header, which shows the server's clock to the second.
     pub(crate) date: Option<String>,
     pub(crate) body: String,
 }
 
-/// The body of `path` at an endpoint, when the status is 200.
+/// Fetches `path` from an endpoint.
 ///
-/// *Errors*: `Connection` with the reason or the status line.
+/// *Errors*: `Connection` with the cause, or with the status line if the status is not 200.
 pub(crate) async fn get(
     dialing: &DialOptions,
     endpoint: &str,
@@ -63,7 +63,7 @@ async fn ask(dialing: &DialOptions, address: &Address, path: &str) -> std::io::R
         None
     };
     let mut stream = open(address, tls).await?;
-    // HTTP/1.0 keeps the answer unchunked and closes the connection behind it.
+    // With HTTP/1.0 the response is not chunked, and the server closes the connection after it.
     let request = format!(
         "GET {path} HTTP/1.0\r\nHost: {}\r\nConnection: close\r\n\r\n",
         address.authority()
@@ -73,7 +73,7 @@ async fn ask(dialing: &DialOptions, address: &Address, path: &str) -> std::io::R
     let mut answer = Vec::new();
     match stream.take(BODY_BYTES_MAX).read_to_end(&mut answer).await {
         Ok(_) => Ok(answer),
-        // A TLS peer that closes without a notice has still said everything.
+        // A TLS peer that closes without `close_notify` has still sent the whole response.
         Err(error) if error.kind() == std::io::ErrorKind::UnexpectedEof => Ok(answer),
         Err(error) => Err(error),
     }

@@ -1,9 +1,10 @@
 //! Connects to an endpoint: TCP, TLS or a unix socket, the gRPC channel, and credentials.
 //!
-//! Invariants: TLS is used exactly for `https://` endpoints, for bare ones when any TLS option is
-//! given, and never for `http://`. A token is sent with every request of a [`Wire`] that has one.
+//! Invariants: TLS is used for `https://` endpoints, for endpoints without a scheme when any TLS
+//! option is given, and never for `http://`. A token is sent with every request of a [`Wire`] that
+//! has one.
 //!
-//! Must not know: any particular verb.
+//! Must not know: any particular subcommand.
 
 mod credentials;
 mod endpoints;
@@ -29,23 +30,23 @@ pub(crate) use stream::{Address, certificates, open};
 
 use crate::ToolError;
 
-/// Compat: the minimum of grpc-go, and so of etcdctl. Members disconnect clients that ping too
-/// often.
+/// The shortest interval between keepalive pings. Compat: this is the minimum in grpc-go, and
+/// therefore in etcdctl. Members disconnect clients that ping too often.
 const PING_INTERVAL_MIN: Duration = Duration::from_secs(10);
 
-/// How connections are made; what etcdctl's global flags say of them.
+/// The options for opening connections, as set by etcdctl's global flags.
 #[derive(Debug, Clone)]
 pub(crate) struct DialOptions {
-    /// How long one attempt may take, with its TLS handshake.
+    /// The timeout for one connection attempt, including the TLS handshake.
     pub(crate) dial_timeout: Duration,
-    /// How long until the head of an answer must be there; nothing is a wait without end.
+    /// The timeout for receiving the response headers, or `None` to wait indefinitely.
     pub(crate) request_timeout: Option<Duration>,
-    /// Time between two pings while a call is open (10 s at least), and how long the answer may
-    /// take.
+    /// The interval between keepalive pings during a call (at least 10 s), and the timeout for each
+    /// ping.
     pub(crate) keepalive: Option<(Duration, Duration)>,
-    /// What TLS connections use.
+    /// The configuration for TLS connections.
     pub(crate) tls: Option<Arc<rustls::ClientConfig>>,
-    /// Whether an endpoint without a scheme is one of TLS.
+    /// Whether an endpoint without a scheme uses TLS.
     pub(crate) tls_by_default: bool,
 }
 
@@ -62,16 +63,16 @@ impl Default for DialOptions {
 }
 
 impl DialOptions {
-    /// Where an endpoint is and how it is spoken to.
+    /// Parses an endpoint into its address and transport.
     ///
-    /// *Errors*: `Usage` when the text is not an endpoint.
+    /// *Errors*: `Usage` if the text is not a valid endpoint.
     pub(crate) fn address(&self, endpoint: &str) -> Result<Address, ToolError> {
         Address::parse(endpoint, self.tls_by_default)
     }
 
     /// Opens a gRPC channel to one endpoint.
     ///
-    /// *Errors*: `Connection` when it cannot be reached in time.
+    /// *Errors*: `Connection` if the endpoint cannot be reached in time.
     pub(crate) async fn channel(&self, endpoint: &str) -> Result<Channel, ToolError> {
         let address = self.address(endpoint)?;
         let failed = |reason: String| ToolError::Connection { endpoint: endpoint.into(), reason };
@@ -81,12 +82,13 @@ impl DialOptions {
             .connect_timeout(self.dial_timeout)
             .tcp_nodelay(true)
             .initial_stream_window_size(1 << 20)
-            // h2 ends a connection whose small unread frames cost more than half of this window.
-            // The stream windows bound the memory, as in grpc-go.
+            // h2 closes a connection if its small unread frames use more than half of the
+            // connection window, so that window is large. The stream windows bound the memory, as
+            // in grpc-go.
             .initial_connection_window_size(1 << 30)
             // Late responses to cancelled calls must not end the connection.
             .http2_max_local_error_reset_streams(None)
-            // A long answer comes in a few pieces.
+            // Large frames let a large response arrive in fewer pieces.
             .max_frame_size(64 << 10);
         if let Some(timeout) = self.request_timeout {
             builder = builder.timeout(timeout);
@@ -95,7 +97,7 @@ impl DialOptions {
             let time = time.max(PING_INTERVAL_MIN);
             builder = builder.http2_keep_alive_interval(time).keep_alive_timeout(timeout);
         }
-        // Later connections of the channel are opened the same way.
+        // The channel also uses this connector whenever it reconnects.
         let connector = tower::service_fn(move |_: Uri| {
             let (address, tls) = (address.clone(), tls.clone());
             async move {
@@ -109,7 +111,7 @@ impl DialOptions {
             .map_err(|error| failed(innermost(&error)))
     }
 
-    /// The TLS settings; without options, the system's own CAs.
+    /// Returns the TLS configuration. Without TLS options, it trusts the system's CAs.
     pub(crate) fn tls_config(&self) -> Result<Arc<rustls::ClientConfig>, ToolError> {
         match &self.tls {
             Some(tls) => Ok(Arc::clone(tls)),

@@ -1,6 +1,7 @@
-//! Asks endpoints whether they can serve, before a request is sent to one of them.
+//! Probes endpoints to find one that can serve, before a request is sent.
 //!
-//! Invariant: a probe changes nothing and needs no login, so it may go to any number of endpoints.
+//! Invariant: a probe changes nothing and needs no login, so it may be sent to any number of
+//! endpoints.
 //!
 //! Must not know: the request that follows.
 
@@ -20,28 +21,28 @@ use tonic::{Code, Request, Status};
 use super::DialOptions;
 use crate::ToolError;
 
-/// How long the first endpoint is tried alone.
+/// The time for which the first endpoint is tried alone, before the others are tried in parallel.
 const HEAD_START: Duration = Duration::from_millis(300);
-/// How long a probe may take if the command's own requests have no timeout.
+/// The timeout for a probe if the command's own requests have no timeout.
 const PROBE_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// What an endpoint that responds can do, from best to worst.
+/// The state of an endpoint that responded to a probe, ordered from best to worst.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Readiness {
-    /// It is a voting member and knows a leader.
+    /// The endpoint is a voting member and knows a leader.
     Serving,
-    /// It serves only what needs no quorum.
+    /// The endpoint has no leader, and serves only requests that need no quorum.
     NoLeader,
-    /// It serves only its status and serializable reads.
+    /// The endpoint is a learner, and serves only its status and serializable reads.
     Learner,
-    /// It does not implement the probe's call.
+    /// The endpoint does not implement the RPC that the probe uses.
     Unknown,
 }
 
 /// An endpoint that has responded to a probe.
 #[derive(Debug)]
 pub(super) struct Candidate {
-    /// Its position in the list of endpoints.
+    /// The endpoint's position in the list of endpoints.
     pub(super) index: usize,
     pub(super) channel: Channel,
     pub(super) readiness: Readiness,
@@ -49,7 +50,7 @@ pub(super) struct Candidate {
 
 /// Sends one probe.
 ///
-/// *Errors*: the connection failed, the member is stopping, or `timeout` has passed.
+/// *Errors*: the connection failed, the member is stopping, or `timeout` has elapsed.
 pub(super) async fn probe(channel: Channel, timeout: Duration) -> Result<Readiness, Status> {
     let mut request = Request::new(MemberListRequest { linearizable: false });
     request.metadata_mut().insert(REQUIRE_LEADER, MetadataValue::from_static(REQUIRE_LEADER_ON));
@@ -62,7 +63,8 @@ pub(super) async fn probe(channel: Channel, timeout: Duration) -> Result<Readine
         (Some(EtcdError::NotSupportedForLearner), _) => Ok(Readiness::Learner),
         (_, Code::Unimplemented) => Ok(Readiness::Unknown),
         (_, code) if code == Code::Unavailable || status.source().is_some() => Err(status),
-        // A member checks the user after it has checked its own role and its leader.
+        // Any other error, such as a missing login, shows that the member can serve: it checks the
+        // user only after its own role and its leader.
         _ => Ok(Readiness::Serving),
     }
 }
@@ -79,7 +81,7 @@ impl Candidate {
         Ok(Self { index, channel, readiness })
     }
 
-    /// Probes the endpoint again, and returns whether it serves.
+    /// Probes the endpoint again, and returns whether it can still serve requests.
     pub(super) async fn still_serves(&self, dialing: &DialOptions) -> bool {
         matches!(probe(self.channel.clone(), timeout(dialing)).await, Ok(Readiness::Serving))
     }
@@ -89,10 +91,11 @@ fn timeout(dialing: &DialOptions) -> Duration {
     dialing.request_timeout.unwrap_or(PROBE_TIMEOUT)
 }
 
-/// Returns the first endpoint that serves, or else the best one that responds.
+/// Returns the first endpoint that can serve requests, or else the best one that responds.
 ///
-/// The endpoints at the positions in `order` are tried one after the other. After [`HEAD_START`],
-/// all the rest are tried at once. A slow endpoint is not given up until another one is better.
+/// The endpoints at the positions in `order` are tried one at a time. After [`HEAD_START`], all
+/// remaining endpoints are tried in parallel. A slow endpoint is not abandoned until another one is
+/// better.
 ///
 /// *Errors*: the last failure, if no endpoint responds.
 pub(super) async fn choose(

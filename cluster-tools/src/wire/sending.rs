@@ -1,10 +1,10 @@
-//! How a command's calls are sent: with the asker's token, and once more where that is safe and may
+//! Sends a command's gRPC calls with the user's token, and retries them where that is safe and may
 //! help.
 //!
-//! Invariants: a call that was refused for its token is sent again after one new login, so that
-//! commands may outlive their token. A read goes to another endpoint if its own breaks off, cannot
-//! serve it or falls silent; a write never does, as the first may have applied it. A stream is sent
-//! once, unless its caller uses [`Wire::again`].
+//! Invariants: a call that was rejected because of its token is resent after one new login, so that
+//! a command can outlive its token. A read is retried at another endpoint if its endpoint
+//! disconnects, cannot serve it or stops responding; a write never is, because the first endpoint
+//! may have applied it. A streaming call is sent only once, unless the caller uses [`Wire::again`].
 
 use std::pin::Pin;
 use std::task::{Context, Poll};
@@ -24,12 +24,13 @@ use super::probe::{Readiness, probe};
 use crate::ToolError;
 use crate::catalogue::{self, Id};
 
-/// How long a member may take to report whether it has a leader.
+/// The timeout for asking a member whether it has a leader.
 const LEADER_PROBE_TIMEOUT: Duration = Duration::from_secs(2);
 
 type SendResult = Result<http::Response<Body>, tonic::transport::Error>;
 
-/// See the module's page. Clones share the token and the endpoint in use.
+/// A gRPC channel that adds the auth token to each call, and retries and fails over where that is
+/// safe. Clones share the token and the current endpoint.
 #[derive(Debug, Clone)]
 pub(crate) struct Wire {
     endpoints: Endpoints,
@@ -37,12 +38,12 @@ pub(crate) struct Wire {
 }
 
 impl Wire {
-    /// A channel for this asker.
+    /// Wraps a single channel with these credentials.
     pub(crate) fn new(channel: Channel, credentials: Credentials) -> Self {
         Self { endpoints: Endpoints::one(channel), credentials }
     }
 
-    /// Connects to the first of the endpoints that serves, and logs in.
+    /// Connects to the first usable endpoint, and logs in.
     pub(crate) async fn connect(
         dialing: &DialOptions,
         endpoints: &[String],
@@ -53,7 +54,8 @@ impl Wire {
         Ok(Self { endpoints, credentials })
     }
 
-    /// Completes when the endpoint in use has fallen silent and another one has taken its place.
+    /// Completes once the current endpoint has stopped responding and another endpoint has replaced
+    /// it.
     pub(crate) async fn fail_over(&self) -> Status {
         self.endpoints.fail_over().await;
         Status::unavailable("the endpoint does not respond")
@@ -65,13 +67,13 @@ impl Wire {
         matches!(readiness, Ok(Readiness::NoLeader))
     }
 
-    /// Logs in again where there is a password to do it with.
+    /// Logs in again to get a new token. Does nothing if there is no password.
     pub(crate) async fn renew(&self) -> Result<(), ToolError> {
         self.credentials.renew(&self.endpoints.channel()).await
     }
 
-    /// Makes a call on a stream. Repeats it once with a new token if the old one is rejected, and
-    /// once at another endpoint if this one fails, so the call must be safe to repeat.
+    /// Makes a streaming call. Retries it once with a new token if the old token is rejected, and
+    /// once at another endpoint if the current endpoint fails, so the call must be safe to repeat.
     pub(crate) async fn again<T>(
         &self,
         mut call: impl AsyncFnMut() -> Result<T, Status>,
@@ -90,7 +92,7 @@ impl Wire {
             match outcome {
                 Err(status) if may_renew && is_stale(&status) => {
                     may_renew = false;
-                    // The first error says more than a login that failed as well.
+                    // If the login also fails, the original error is the more informative one.
                     self.renew().await.map_err(|_| status)?;
                 }
                 Err(status) if may_move && is_broken(&status) => {
@@ -102,16 +104,18 @@ impl Wire {
         }
     }
 
-    /// Returns whether a read failed in its member, as on damaged files, and there is another.
+    /// Returns whether a read failed with an internal error, such as damaged files, and can be
+    /// retried at another endpoint.
     fn may_read_elsewhere(&self, is_read: bool, response: &SendResult) -> bool {
         let is_internal = || refusal(response).is_some_and(|why| why.code() == Code::Internal);
         is_read && self.endpoints.has_several() && is_internal()
     }
 
-    /// Sends a call of one request.
+    /// Sends a call that has a single request message, with retries.
     async fn send(self, request: http::Request<Body>) -> SendResult {
         let (head, body) = request.into_parts();
-        // A single request is in memory as it is; a message above the limit fails here.
+        // Buffer the request so that it can be resent. It is already in memory, and a message above
+        // the size limit fails here.
         let body = match body.collect().await {
             Ok(body) => body.to_bytes(),
             Err(status) => return Ok(status.into_http()),
@@ -125,7 +129,8 @@ impl Wire {
         let (began, is_read) = (Instant::now(), is_read(head.uri.path()));
         let mut may_renew = self.credentials.can_renew();
         loop {
-            // The first read keeps running, because it may be what keeps its endpoint busy.
+            // After a failover the first attempt keeps running, because that read itself may be
+            // what keeps its endpoint busy.
             let elsewhere = async {
                 self.endpoints.fail_over().await;
                 once().await
@@ -153,12 +158,13 @@ impl Wire {
     }
 }
 
-/// Returns whether a stream ended because of its connection or its member, not its requests.
+/// Returns whether a stream failed because of its connection or its member, rather than because of
+/// its requests.
 pub(crate) fn is_broken(status: &Status) -> bool {
     matches!(status.code(), Code::Unavailable | Code::Unknown | Code::Internal | Code::Cancelled)
 }
 
-/// The error that stands for a timeout at a member without a leader.
+/// Returns the error that replaces a timeout when the member has no leader.
 fn no_quorum(is_read: bool) -> Status {
     let outcome = if is_read { "" } else { "; a write may still be applied later" };
     Status::unavailable(format!("the member has no leader and cannot reach a quorum{outcome}"))
@@ -169,7 +175,7 @@ impl Service<http::Request<Body>> for Wire {
     type Error = tonic::transport::Error;
     type Future = Pin<Box<dyn Future<Output = SendResult> + Send>>;
 
-    /// Always: the channel is waited for when the request is there.
+    /// Always reports ready, because the channel is awaited when the request is sent.
     fn poll_ready(&mut self, _: &mut Context<'_>) -> Poll<Result<(), Self::Error>> {
         Poll::Ready(Ok(()))
     }
@@ -183,12 +189,12 @@ impl Service<http::Request<Body>> for Wire {
     }
 }
 
-/// Whether a call's requests come one after the other.
+/// Returns whether the method at `path` takes a stream of requests.
 fn is_stream(path: &str) -> bool {
     path.ends_with("/Watch") || path.ends_with("/LeaseKeepAlive")
 }
 
-/// Whether a call changes nothing.
+/// Returns whether the method at `path` is read-only.
 fn is_read(path: &str) -> bool {
     const READS: [&str; 8] = [
         "/Range",
@@ -203,7 +209,8 @@ fn is_read(path: &str) -> bool {
     READS.iter().any(|read| path.ends_with(read))
 }
 
-/// The error that an answer is, if the server gave it at once.
+/// Returns the gRPC status in the response headers, which is present if the server rejected the
+/// call immediately.
 fn refusal(answer: &SendResult) -> Option<Status> {
     answer.as_ref().ok().and_then(|answer| Status::from_header_map(answer.headers()))
 }

@@ -1,6 +1,6 @@
-//! A byte stream to an endpoint: TCP, TLS on TCP, or a unix socket.
+//! Opens a byte stream to an endpoint: TCP, TLS over TCP, or a unix socket.
 //!
-//! Must not know: what is spoken on it.
+//! Must not know: the protocol that runs on the stream.
 
 use std::io;
 use std::path::PathBuf;
@@ -13,12 +13,12 @@ use tokio_rustls::TlsConnector;
 
 use crate::ToolError;
 
-/// What gRPC and HTTP need of a stream.
+/// A bidirectional byte stream that gRPC and HTTP can run on.
 pub(crate) trait Socket: AsyncRead + AsyncWrite + Unpin + Send {}
 
 impl<S: AsyncRead + AsyncWrite + Unpin + Send> Socket for S {}
 
-/// An endpoint, understood.
+/// A parsed endpoint address.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) enum Address {
     /// `host:port`, with or without TLS.
@@ -28,7 +28,7 @@ pub(crate) enum Address {
 }
 
 impl Address {
-    /// Understands `host:port`, `http://…`, `https://…`, `unix://…` and `unixs://…`.
+    /// Parses `host:port`, `http://…`, `https://…`, `unix://…` or `unixs://…`.
     pub(crate) fn parse(endpoint: &str, tls_by_default: bool) -> Result<Self, ToolError> {
         let endpoint = endpoint.trim();
         let bad = |why: &str| ToolError::Usage(format!("bad endpoint {endpoint:?}: {why}"));
@@ -52,14 +52,14 @@ impl Address {
         Ok(Self::Tcp { host: host.to_owned(), port, tls })
     }
 
-    /// Whether TLS is spoken there.
+    /// Returns whether the endpoint uses TLS.
     pub(crate) fn tls(&self) -> bool {
         match self {
             Self::Tcp { tls, .. } | Self::Unix { tls, .. } => *tls,
         }
     }
 
-    /// What HTTP calls the authority.
+    /// Returns the HTTP authority: `host:port`, or `localhost` for a unix socket.
     pub(crate) fn authority(&self) -> String {
         match self {
             Self::Tcp { host, port, .. } if host.contains(':') => format!("[{host}]:{port}"),
@@ -77,7 +77,7 @@ impl Address {
     }
 }
 
-/// Opens a stream; the handshake is done when it is returned.
+/// Opens a stream, and completes the TLS handshake if `tls` is set.
 pub(crate) async fn open(
     address: &Address,
     tls: Option<Arc<rustls::ClientConfig>>,
@@ -88,7 +88,7 @@ pub(crate) async fn open(
     Ok(Box::new(stream))
 }
 
-/// The certificates that a TLS endpoint shows, its own first.
+/// Returns the certificate chain that a TLS endpoint presents, leaf first.
 pub(crate) async fn certificates(
     address: &Address,
     tls: Arc<rustls::ClientConfig>,

@@ -1,9 +1,9 @@
-//! TLS settings from etcdctl's flags.
+//! Builds the TLS configuration from etcdctl's flags.
 //!
-//! Invariants: without `--cacert` the system's CAs are trusted; `--insecure-skip-tls-verify` turns
-//! off the check of the certificate's owner and signer, and nothing else.
+//! Invariants: without `--cacert` the system's CAs are trusted; `--insecure-skip-tls-verify`
+//! disables only the checks of the certificate's name and issuer.
 //!
-//! Must not know: which endpoint is dialled.
+//! Must not know: which endpoint is dialed.
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -18,7 +18,7 @@ use rustls::sign::SingleCertAndKey;
 use crate::ToolError;
 use crate::catalogue::Id;
 
-/// Where Linux distributions keep the CAs they trust.
+/// The paths at which Linux distributions keep their trusted CA bundles.
 const SYSTEM_CAS: &[&str] = &[
     "/etc/ssl/certs/ca-certificates.crt",
     "/etc/pki/tls/certs/ca-bundle.crt",
@@ -26,26 +26,26 @@ const SYSTEM_CAS: &[&str] = &[
     "/etc/ssl/cert.pem",
 ];
 
-/// The files and choices of etcdctl's TLS flags.
+/// The values of etcdctl's TLS flags: certificate and key files, and verification options.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct Files {
     pub(crate) cacert: Option<PathBuf>,
     pub(crate) cert: Option<PathBuf>,
     pub(crate) key: Option<PathBuf>,
     pub(crate) skip_verify: bool,
-    /// The name required in every certificate, instead of the dialled host.
+    /// The name that every server certificate must be valid for, instead of the dialed host.
     pub(crate) valid_for: Option<String>,
 }
 
 impl Files {
-    /// Whether any is given, which makes bare endpoints TLS ones.
+    /// Returns whether any TLS file is set, in which case endpoints without a scheme use TLS.
     pub(crate) fn any(&self) -> bool {
         self.cacert.is_some() || self.cert.is_some() || self.key.is_some()
     }
 
-    /// Reads the files.
+    /// Reads the files and builds the TLS client configuration.
     ///
-    /// *Errors*: `TlsFiles` with the file's name.
+    /// *Errors*: `TlsFiles`, with the name of the unusable file.
     pub(crate) fn config(&self) -> Result<Arc<ClientConfig>, ToolError> {
         let provider = Arc::new(rustls::crypto::aws_lc_rs::default_provider());
         let builder = ClientConfig::builder_with_provider(Arc::clone(&provider))
@@ -95,9 +95,9 @@ fn system_cas() -> Option<PathBuf> {
     places.find(|path| path.is_file())
 }
 
-/// The certificates of a PEM file.
+/// Reads the certificates in a PEM file.
 ///
-/// *Errors*: `TlsFiles` if the file holds no certificate.
+/// *Errors*: `TlsFiles` if the file contains no certificate.
 pub(crate) fn certificates(path: &Path) -> Result<Vec<CertificateDer<'static>>, ToolError> {
     let file = std::fs::read(path).map_err(|error| bad(path, error))?;
     let all = credentials::pem::certificates(&file).map_err(|error| bad(path, error))?;

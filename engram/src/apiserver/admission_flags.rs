@@ -1,4 +1,4 @@
-//! Which admission plugins run, and how: `--enable-admission-plugins`,
+//! The flags that select and configure admission plugins: `--enable-admission-plugins`,
 //! `--disable-admission-plugins` and `--admission-control-config-file`.
 
 use std::path::Path;
@@ -7,7 +7,7 @@ use apiserver::serve::{AdmissionConfiguration, Options};
 
 use crate::component::flags::{Flag, GivenFlags, works};
 
-/// The flags.
+/// The admission flags of `engram apiserver`.
 pub(crate) const ADMISSION_FLAGS: &[Flag] = &[
     works(
         "enable-admission-plugins",
@@ -21,10 +21,10 @@ pub(crate) const ADMISSION_FLAGS: &[Flag] = &[
     ),
 ];
 
-/// The plugin that cannot be left out.
+/// The admission plugin that cannot be disabled.
 const ALWAYS_ON: &str = "NamespaceLifecycle";
 
-/// Plugins that run unless they are switched off.
+/// The admission plugins that are enabled by default.
 const ON: &[&str] = &[
     "CertificateApproval",
     "CertificateSigning",
@@ -51,9 +51,10 @@ const ON: &[&str] = &[
     "ValidatingAdmissionWebhook",
 ];
 
-/// Reads them. What is asked for and missing, or cannot be had, becomes a warning.
+/// Reads the admission flags into `options`. A requested plugin or setting that Engram does not
+/// support produces a warning.
 ///
-/// *Errors*: what is wrong in the file.
+/// *Errors*: the admission configuration file is invalid.
 pub(crate) fn read(given: &mut GivenFlags, options: &mut Options) -> Result<(), String> {
     for name in given.list("enable-admission-plugins") {
         if name == "NodeRestriction" {

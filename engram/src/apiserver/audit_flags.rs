@@ -1,4 +1,4 @@
-//! The flags of `engram apiserver` about its audit log.
+//! The flags of `engram apiserver` that configure the audit log.
 
 use std::io::{self, Write};
 use std::path::Path;
@@ -10,7 +10,7 @@ use server::config::LogRotation;
 use crate::component::flags::{Flag, GivenFlags, works};
 use crate::logging::file::LogFile;
 
-/// The flags.
+/// The table of audit log flags.
 pub(crate) const AUDIT_FLAGS: &[Flag] = &[
     works("audit-policy-file", "which requests are recorded, and how much of each"),
     works(
@@ -36,7 +36,7 @@ pub(crate) const AUDIT_FLAGS: &[Flag] = &[
 
 const MEGABYTE: u64 = 1024 * 1024;
 
-/// Opens the log that the flags describe. *Errors*: a message for the user.
+/// Opens the audit log that the flags describe. *Errors*: a message for the user.
 pub(crate) fn open(given: &mut GivenFlags) -> Result<Option<Arc<AuditLog>>, String> {
     for (name, only) in [("audit-log-format", "json"), ("audit-log-version", "audit.k8s.io/v1")] {
         if let Some(other) = given.last(name).filter(|value| *value != only) {

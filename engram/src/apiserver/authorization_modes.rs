@@ -1,19 +1,20 @@
-//! The values of `--authorization-mode`, with the file that the mode ABAC needs: read as
-//! kube-apiserver reads them, so that a typing error in a protection is never taken for one.
+//! Parses `--authorization-mode` and checks the policy file flag that ABAC mode needs. The rules
+//! are kube-apiserver's, so that a mistyped mode is never mistaken for a working protection.
 //!
-//! Must not know: how a mode decides.
+//! Must not know: how a mode makes its decisions.
 
 use apiserver::serve::AuthorizationMode;
 
-/// Reads every value that the flag was given: lists, separated by commas. Nothing stands for
+/// Parses all values of the flag, each of which is a comma-separated list. No value means
 /// `AlwaysAllow`.
 ///
-/// *Errors*: all faults at once, in kube-apiserver's words where it has them.
+/// *Errors*: all problems in one message, with kube-apiserver's wording where it has the same
+/// check.
 pub(crate) fn read(
     values: &[String],
     policy_file: Option<&str>,
 ) -> Result<Vec<AuthorizationMode>, String> {
-    // Compat: an empty value is an empty list; an empty part of a list is a mode, and invalid.
+    // Compat: an empty value is an empty list, but an empty element of a list is an invalid mode.
     let given = values.iter().filter(|value| !value.is_empty());
     let names: Vec<&str> = given.flat_map(|value| value.split(',')).collect();
     let (mut modes, mut faults) = (Vec::new(), Vec::new());

@@ -1,4 +1,4 @@
-//! The table of kube-apiserver's flags and what is done with them.
+//! The table of kube-apiserver's flags, and how Engram treats each of them.
 
 use super::admission_flags::ADMISSION_FLAGS;
 use super::audit_flags::AUDIT_FLAGS;
@@ -17,7 +17,7 @@ const NO_WEBHOOK: &str = "no webhook is asked: use RBAC";
 const NO_MORE_CHECKS: &str = "no admission plugins are added to those that always run";
 const NO_AUDIT: &str = "requests are recorded in a file, not sent to a server";
 
-/// What works.
+/// The kube-apiserver flags that Engram supports.
 pub(crate) const HONOURED: &[Flag] = &[
     works("etcd-servers", "the store: http(s)://host:port or unix://path, separated by commas"),
     works("etcd-cafile", "the CAs of the store's certificate (those of the machine)"),
@@ -94,7 +94,8 @@ pub(crate) const HONOURED: &[Flag] = &[
     works("v", "4 and more: debug messages"),
 ];
 
-/// What is taken although the protection that it promises is missing.
+/// Flags that are accepted with a warning, although the protection that they promise is not
+/// enforced.
 pub(crate) const NOT_ENFORCED: &[Flag] = &[
     not_enforced("allow-privileged", "true", "privileged containers are always allowed").switch(),
     not_enforced("admission-control", "", NO_MORE_CHECKS),
@@ -103,7 +104,7 @@ pub(crate) const NOT_ENFORCED: &[Flag] = &[
     not_enforced("strict-transport-security-directives", "", "the header is not sent"),
 ];
 
-/// Flags that would be unsafe to ignore.
+/// Flags that are rejected, because it would be unsafe to ignore them.
 pub(crate) const REFUSED: &[Flag] = &[
     refused("etcd-servers-overrides", "all resources live in one store"),
     refused("authentication-config", LATER_AUTH),
@@ -123,7 +124,7 @@ pub(crate) const REFUSED: &[Flag] = &[
     refused("tls-sni-cert-key", "one serving certificate is shown to everybody"),
 ];
 
-/// What has no effect.
+/// Flags that are accepted with a warning and have no effect.
 pub(crate) const IGNORED: &[Flag] = &[
     ignored("default-not-ready-toleration-seconds", ADMISSION),
     ignored("default-unreachable-toleration-seconds", ADMISSION),
@@ -181,7 +182,7 @@ pub(crate) const IGNORED: &[Flag] = &[
     ignored("watch-cache-sizes", NOT_HERE),
 ];
 
-/// All of it.
+/// All flag tables of `engram apiserver`.
 pub(crate) const TABLES: [&[Flag]; 9] = [
     HONOURED,
     ADMISSION_FLAGS,

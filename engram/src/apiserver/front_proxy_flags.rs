@@ -1,11 +1,11 @@
-//! The flags of `engram apiserver` about extension servers and authenticating proxies.
+//! The flags of `engram apiserver` for extension API servers and authenticating proxies.
 
 use apiserver::serve::{FrontProxyOptions, RequestHeaders};
 use credentials::reload::PairFiles;
 
 use crate::component::flags::{Flag, GivenFlags, works};
 
-/// The flags.
+/// The table of flags for extension API servers and authenticating proxies.
 pub(crate) const FRONT_PROXY_FLAGS: &[Flag] = &[
     works("proxy-client-cert-file", "the certificate shown to extension servers"),
     works("proxy-client-key-file", "its key"),
@@ -28,7 +28,7 @@ pub(crate) const FRONT_PROXY_FLAGS: &[Flag] = &[
     .switch(),
 ];
 
-/// *Errors*: a message for the user.
+/// Reads the front proxy options from the flags. *Errors*: a message for the user.
 pub(crate) fn read(given: &GivenFlags) -> Result<FrontProxyOptions, String> {
     let client = match (
         given.existing_file("proxy-client-cert-file")?,

@@ -1,4 +1,4 @@
-//! The flags of `engram apiserver` about reaching kubelets.
+//! The flags of `engram apiserver` for connecting to kubelets.
 
 use apiserver::serve::KubeletOptions;
 use credentials::reload::PairFiles;
@@ -6,7 +6,7 @@ use go_text::duration;
 
 use crate::component::flags::{Flag, GivenFlags, works};
 
-/// The flags.
+/// The table of flags for connecting to kubelets.
 pub(crate) const KUBELET_FLAGS: &[Flag] = &[
     works("kubelet-client-certificate", "the certificate shown to kubelets"),
     works("kubelet-client-key", "its key"),
@@ -26,7 +26,7 @@ pub(crate) const KUBELET_FLAGS: &[Flag] = &[
     works("kubelet-timeout", "how long connecting to a kubelet may take (5s); 0 for no limit"),
 ];
 
-/// *Errors*: a message for the user.
+/// Reads the kubelet connection options from the flags. *Errors*: a message for the user.
 pub(crate) fn read(given: &GivenFlags) -> Result<KubeletOptions, String> {
     let client = match (
         given.existing_file("kubelet-client-certificate")?,

@@ -1,5 +1,5 @@
-//! `engram apiserver`: the Kubernetes API over any etcd v3, configured by kube-apiserver's
-//! flags.
+//! `engram apiserver`: serves the Kubernetes API on top of any etcd v3, configured by
+//! kube-apiserver's flags.
 
 mod admission_flags;
 mod audit_flags;
@@ -31,12 +31,12 @@ use crate::help;
 use crate::system::signals::EndSignals;
 use crate::system::{file_limit, machine, notify};
 
-/// The exit code of a wrong flag, as in kube-apiserver.
+/// The exit code for an invalid flag, the same as in kube-apiserver.
 const WRONG_FLAG: u8 = 1;
 const USAGE: &str = "Usage: engram apiserver --etcd-servers=http://127.0.0.1:2379 [flags]\n\n\
     Serves the Kubernetes API over any etcd v3; the same when called `kube-apiserver`.";
 
-/// The API server's options and its store.
+/// The parsed configuration of the API server and of its connection to the store.
 #[derive(Debug)]
 struct ApiServerSetup {
     options: Options,
@@ -46,11 +46,11 @@ struct ApiServerSetup {
     component: Component,
 }
 
-/// What is sealed in the store.
+/// The configuration for encrypting resources at rest.
 #[derive(Debug)]
 struct Encryption {
     configuration: EncryptionConfiguration,
-    /// Where it was read, if it is read again when it changes.
+    /// The path of the configuration file, if it is to be reloaded when it changes.
     follows: Option<PathBuf>,
 }
 
@@ -71,7 +71,7 @@ impl Encryption {
     }
 }
 
-/// Runs until it is stopped.
+/// Runs `engram apiserver` until a signal stops it.
 pub(crate) fn run(words: impl Iterator<Item = OsString>) -> ExitCode {
     let words: Vec<String> = words.map(|word| word.to_string_lossy().into_owned()).collect();
     for word in &words {
@@ -154,8 +154,8 @@ impl ApiServerSetup {
         }
         options.advertise = given.parsed("advertise-address")?;
         if options.advertise.is_none() && (ip.is_loopback() || ip.is_unspecified()) {
-            // Compat: kube-apiserver's choice when no flag names a better one, also behind a
-            // loopback address.
+            // Compat: like kube-apiserver, advertise the machine's default address unless a flag
+            // gives a better one, even when listening on a loopback address.
             options.advertise = machine::address();
         }
         options.names = given.last("external-hostname").map(str::to_owned).into_iter().collect();
@@ -179,7 +179,8 @@ fn read_connections_and_apis(given: &mut GivenFlags, options: &mut Options) -> R
     Ok(())
 }
 
-/// Takes the first range of a dual-stack pair, and warns about the second.
+/// Reads the Service IP range. Of a dual-stack pair, uses the first range and warns about the
+/// second.
 fn read_service_range(given: &mut GivenFlags, options: &mut Options) {
     let Some(ranges) = given.last("service-cluster-ip-range") else { return };
     let (first, rest) = ranges.split_once(',').unwrap_or((ranges, ""));
@@ -233,7 +234,8 @@ async fn serve_until_signal(
             Arc::new(storage)
         }
     };
-    // Clients must not take the file descriptors that the store's connections need.
+    // Client connections must not use up the file descriptors that the connections to the store
+    // need.
     options.connections_max = options.connections_max.min(file_limit::connections_max());
     let kubeconfig = options.kubeconfig.clone();
     let server = serve::serve(options, storage).await?;

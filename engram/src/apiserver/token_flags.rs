@@ -1,11 +1,12 @@
-//! The flags of `engram apiserver` about tokens of service accounts and new nodes.
+//! The flags of `engram apiserver` for service account tokens and the bootstrap tokens of new
+//! nodes.
 
 use apiserver::serve::{Options, TokenOptions};
 use go_text::duration;
 
 use crate::component::flags::{Flag, GivenFlags, works};
 
-/// The flags.
+/// The table of flags for service account tokens and bootstrap tokens.
 pub(crate) const TOKEN_FLAGS: &[Flag] = &[
     works(
         "service-account-issuer",
@@ -35,7 +36,7 @@ pub(crate) const TOKEN_FLAGS: &[Flag] = &[
         .switch(),
 ];
 
-/// Reads them. *Errors*: a message for the user.
+/// Reads the token flags into `options`. *Errors*: a message for the user.
 pub(crate) fn read(given: &mut GivenFlags, options: &mut Options) -> Result<(), String> {
     options.tokens = TokenOptions {
         issuers: given.all("service-account-issuer").to_vec(),

@@ -1,53 +1,54 @@
-//! Parses the flags of Kubernetes' components, using a table of how each is treated.
+//! Parses the flags of Kubernetes components, using a table that says how each flag is treated.
 //!
-//! Invariants: a flag that is not in the table stops the start; one that promises a protection
-//! which is missing is refused, or its warning names what is not enforced. Must not know: what a
-//! value is used for.
+//! Invariants: a flag that is not in the table fails the startup; a flag that promises a protection
+//! which Engram lacks is either rejected, or produces a warning that names the missing protection.
+//! Must not know: what a value is used for.
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;
 
 use server::config::nearest;
 
-/// What is done with a flag.
+/// The way in which Engram treats a flag of a Kubernetes component.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Treatment {
-    /// It works; what it does.
+    /// The flag is supported. The text describes its effect.
     Honoured(&'static str),
-    /// It has no effect, which is said; why.
+    /// The flag has no effect and produces a warning. The text gives the reason.
     Ignored(&'static str),
-    /// The protection that it promises is missing.
+    /// The flag is accepted, but the protection that it promises is not enforced.
     NotEnforced {
-        /// What is open because of that.
+        /// A description of what remains unprotected.
         open: &'static str,
-        /// The value with which nothing is promised.
+        /// The flag value that requests no protection, and so produces no warning.
         harmless: &'static str,
     },
-    /// It stops the start; why.
+    /// The flag fails the startup. The text gives the reason.
     Refused(&'static str),
 }
 
-/// A flag of a component.
+/// One entry in a component's flag table.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Flag {
-    /// Without dashes.
+    /// The flag's name, without leading dashes.
     pub(crate) name: &'static str,
-    /// Whether it may stand without a value, which means true.
+    /// Whether the flag is a boolean that may be given without a value, which means true.
     pub(crate) is_switch: bool,
     pub(crate) treatment: Treatment,
 }
 
-/// A flag that works.
+/// Declares a supported flag.
 pub(crate) const fn works(name: &'static str, what: &'static str) -> Flag {
     Flag { name, is_switch: false, treatment: Treatment::Honoured(what) }
 }
 
-/// A flag without effect.
+/// Declares a flag that is accepted but has no effect.
 pub(crate) const fn ignored(name: &'static str, why: &'static str) -> Flag {
     Flag { name, is_switch: false, treatment: Treatment::Ignored(why) }
 }
 
-/// A flag whose protection is missing, unless it has the harmless value.
+/// Declares a flag whose protection is not enforced. It produces a warning unless it has the
+/// `harmless` value.
 pub(crate) const fn not_enforced(
     name: &'static str,
     harmless: &'static str,
@@ -56,28 +57,28 @@ pub(crate) const fn not_enforced(
     Flag { name, is_switch: false, treatment: Treatment::NotEnforced { open, harmless } }
 }
 
-/// A flag that stops the start.
+/// Declares a flag that fails the startup.
 pub(crate) const fn refused(name: &'static str, why: &'static str) -> Flag {
     Flag { name, is_switch: false, treatment: Treatment::Refused(why) }
 }
 
 impl Flag {
-    /// The same as a switch.
+    /// Marks the flag as a boolean that needs no value.
     pub(crate) const fn switch(self) -> Flag {
         Flag { is_switch: true, ..self }
     }
 }
 
-/// The flags that were given.
+/// The flags that were parsed from the command line.
 #[derive(Debug, Default, PartialEq, Eq)]
 pub(crate) struct GivenFlags {
     values: BTreeMap<&'static str, Vec<String>>,
-    /// Warnings for the user.
+    /// Warnings for the user about flags that are ignored or not enforced.
     pub(crate) warnings: Vec<String>,
 }
 
 impl GivenFlags {
-    /// Reads `--name=value`, `--name value` and `--switch`. *Errors*: a message for the user.
+    /// Parses `--name=value`, `--name value` and `--switch`. *Errors*: a message for the user.
     pub(crate) fn read(words: &[String], tables: &[&'static [Flag]]) -> Result<Self, String> {
         let mut given = GivenFlags::default();
         let mut words = words.iter();
@@ -112,7 +113,7 @@ impl GivenFlags {
         let value = match flag.is_switch {
             false => value,
             true => match value.as_str() {
-                // Compat: what Go reads as a boolean.
+                // Compat: these are the spellings that Go accepts for a boolean.
                 "1" | "t" | "T" | "TRUE" | "true" | "True" => "true".to_owned(),
                 "0" | "f" | "F" | "FALSE" | "false" | "False" => "false".to_owned(),
                 _ => return Err(format!("invalid argument {value:?} for --{name}: true or false")),
@@ -135,35 +136,36 @@ impl GivenFlags {
         Ok(())
     }
 
-    /// The last value of a flag.
+    /// Returns the last value given for a flag.
     pub(crate) fn last(&self, name: &str) -> Option<&str> {
         self.values.get(name).and_then(|values| values.last()).map(String::as_str)
     }
 
-    /// Returns the file that a flag names, without reading it. *Errors*: it does not exist.
+    /// Returns the path that a flag names, without reading the file. *Errors*: the file does not
+    /// exist.
     pub(crate) fn existing_file(&self, name: &str) -> Result<Option<PathBuf>, String> {
         let Some(path) = self.last(name).filter(|path| !path.is_empty()) else { return Ok(None) };
         std::fs::metadata(path).map_err(|error| format!("--{name}={path}: {error}"))?;
         Ok(Some(path.into()))
     }
 
-    /// Every value of a flag, as it was given.
+    /// Returns all values of a flag, exactly as they were given.
     pub(crate) fn all(&self, name: &str) -> &[String] {
         self.values.get(name).map_or(&[], Vec::as_slice)
     }
 
-    /// Every value of a flag, cut at commas.
+    /// Returns all values of a flag, split at commas.
     pub(crate) fn list(&self, name: &str) -> Vec<String> {
         let parts = self.all(name).iter().flat_map(|value| value.split(',')).map(str::trim);
         parts.filter(|part| !part.is_empty()).map(str::to_owned).collect()
     }
 
-    /// Whether a switch is on.
+    /// Returns the value of a boolean flag, or `default` if it was not given.
     pub(crate) fn is_on(&self, name: &str, default: bool) -> bool {
         self.last(name).map_or(default, |value| value == "true")
     }
 
-    /// A value of a type. *Errors*: a message for the user.
+    /// Parses the last value of a flag as a `T`. *Errors*: a message for the user.
     pub(crate) fn parsed<T: std::str::FromStr>(&self, name: &str) -> Result<Option<T>, String>
     where
         T::Err: std::fmt::Display,
@@ -174,7 +176,7 @@ impl GivenFlags {
     }
 }
 
-/// The help of a component's flags.
+/// Renders the help text for a component's flags.
 pub(crate) fn help(usage: &str, tables: &[&'static [Flag]]) -> String {
     let mut text = format!("{usage}\n\n");
     for flag in tables.iter().flat_map(|table| table.iter()) {
@@ -192,7 +194,7 @@ pub(crate) fn help(usage: &str, tables: &[&'static [Flag]]) -> String {
     text
 }
 
-/// The page `docs/reference/component-flags.md`: every flag of every component.
+/// Renders the page `docs/reference/component-flags.md`, which lists every flag of every component.
 #[cfg(test)]
 fn page(components: &[(&str, &str, &[&'static [Flag]])]) -> String {
     let mut page = String::from(

@@ -1,5 +1,4 @@
-//! What the Kubernetes components of this binary have in common: how they log, and the threads they
-//! run on.
+//! The logging and runtime setup that all Kubernetes components in this binary share.
 //!
 //! Must not know: what a component does.
 
@@ -13,19 +12,20 @@ use server::config::LogFormat;
 use self::flags::GivenFlags;
 use crate::logging;
 
-/// One worker for each processor; on a single one, a long task must not hold up all others.
+/// The minimum number of worker threads. There is one per CPU, but even on a single CPU a long task
+/// must not block all others.
 const WORKERS_MIN: usize = 2;
-/// How long what still runs in the blocking pool may hold the end up.
+/// How long tasks in the blocking pool may delay the shutdown.
 const LAST_WORK: Duration = Duration::from_millis(100);
 
-/// A component that is about to run.
+/// The logging and thread settings of a Kubernetes component that is about to start.
 #[derive(Debug)]
 pub(crate) struct Component {
-    /// The name of its threads.
+    /// The name of the component's threads.
     name: &'static str,
     format: LogFormat,
     level: &'static str,
-    /// Warnings about its flags.
+    /// Warnings about the component's flags, which are logged at startup.
     pub(crate) warnings: Vec<String>,
 }
 
@@ -44,7 +44,7 @@ impl Component {
         Ok(Self { name, format, level, warnings: given.warnings })
     }
 
-    /// Runs the work to its end.
+    /// Starts logging and a runtime, and runs `work` to completion.
     pub(crate) fn live(self, work: impl Future<Output = Result<()>>) -> Result<()> {
         logging::start(self.level, self.format, &["stderr".to_owned()])?;
         for warning in &self.warnings {

@@ -12,7 +12,7 @@ const TOLERANCE: &str = "horizontal-pod-autoscaler-tolerance";
 const INITIALIZATION: &str = "horizontal-pod-autoscaler-cpu-initialization-period";
 const READINESS: &str = "horizontal-pod-autoscaler-initial-readiness-delay";
 
-/// Every one of them.
+/// The table of flags for the horizontal pod autoscaler.
 pub(crate) const AUTOSCALER_FLAGS: &[Flag] = &[
     works(PERIOD, "how often each autoscaler reads its metrics (15s)"),
     works(WORKERS, "how many autoscalers do so at the same time (5)"),
@@ -22,7 +22,7 @@ pub(crate) const AUTOSCALER_FLAGS: &[Flag] = &[
     works(READINESS, "a pod that turned unready this soon after its start was never ready (30s)"),
 ];
 
-/// Reads them. *Errors*: a message for the user.
+/// Reads the autoscaler's settings from the flags. *Errors*: a message for the user.
 pub(crate) fn autoscaler(given: &GivenFlags) -> Result<AutoscalerSettings, String> {
     let usual = AutoscalerSettings::default();
     let settings = AutoscalerSettings {

@@ -1,4 +1,5 @@
-//! The flags of kube-controller-manager about address ranges, endpoints, volumes and old tokens.
+//! The flags of kube-controller-manager for address ranges, endpoint slices, volumes and legacy
+//! service account tokens.
 
 use controllers::Options;
 use controllers::network::ip_range::IpRange;
@@ -9,7 +10,7 @@ use crate::component::flags::{Flag, GivenFlags, works};
 
 const TOKEN_PERIOD: &str = "legacy-service-account-token-clean-up-period";
 
-/// Every one of them.
+/// The table of flags for address ranges, endpoint slices, volumes and legacy tokens.
 pub(crate) const CLUSTER_FLAGS: &[Flag] = &[
     works("allocate-node-cidrs", "whether each node gets a range of pod addresses").switch(),
     works("cidr-allocator-type", "RangeAllocator, the only one"),
@@ -30,7 +31,7 @@ pub(crate) const CLUSTER_FLAGS: &[Flag] = &[
     works(TOKEN_PERIOD, "how long a generated token Secret may be unused (8760h)"),
 ];
 
-/// Reads them. *Errors*: a message for the user.
+/// Reads the flags of this table into `options`. *Errors*: a message for the user.
 pub(crate) fn read(given: &GivenFlags, options: &mut Options) -> Result<(), String> {
     if given.is_on("allocate-node-cidrs", false)
         && options.controllers.contains("node-ipam-controller")

@@ -32,12 +32,14 @@ use tokio_rustls::TlsAcceptor;
 use super::CalledAs;
 use crate::component::flags::{Flag, GivenFlags, works};
 
-/// Compat: kube-controller-manager's port, which kubeadm probes.
+/// The default port for health checks and metrics. Compat: this is kube-controller-manager's port,
+/// which kubeadm probes.
 const DEFAULT_PORT: u16 = 10257;
 const CONNECTIONS_MAX: usize = 256;
-/// A connection carries one request, and is closed after this long in any case.
+/// The maximum lifetime of a connection. Each connection carries a single request.
 const CONNECTION_TIMEOUT: Duration = Duration::from_secs(10);
-/// After a failed accept, other connections get time to free their file descriptors.
+/// The delay after a failed accept, which gives other connections time to release their file
+/// descriptors.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(50);
 
 pub(crate) const HEALTH_FLAGS: &[Flag] = &[
@@ -51,7 +53,8 @@ pub(crate) const HEALTH_FLAGS: &[Flag] = &[
     ),
 ];
 
-/// The check `controllers` of an API server in the same process.
+/// The `controllers` health check of an API server that runs in the same process as the
+/// controllers.
 pub(crate) struct ControllersCheck(pub(crate) Health);
 
 impl HealthCheck for ControllersCheck {
@@ -77,11 +80,11 @@ fn describe(checks: impl Iterator<Item = (String, Option<&'static str>)>) -> Opt
     Some(faults.collect::<Vec<_>>().join("; ")).filter(|text| !text.is_empty())
 }
 
-/// The settings of the HTTPS server.
+/// The settings of the HTTPS server for health checks and metrics.
 #[derive(Debug)]
 pub(crate) struct HealthSettings {
     address: IpAddr,
-    /// `None` if the flag was not given.
+    /// The value of `--secure-port`, or `None` if the flag was not given.
     port: Option<u16>,
     certificate: Option<(String, String)>,
     open_paths: Vec<String>,
@@ -95,7 +98,8 @@ struct HealthServer {
 }
 
 impl HealthSettings {
-    /// *Errors*: a flag has an invalid value, or lacks its companion.
+    /// Reads the settings from the flags. *Errors*: a flag has an invalid value, or only one of the
+    /// certificate and the key is given.
     pub(crate) fn read(given: &GivenFlags, called: CalledAs) -> Result<Self> {
         let default_address = match called {
             CalledAs::Engram => Ipv4Addr::LOCALHOST,
@@ -121,8 +125,9 @@ impl HealthSettings {
         })
     }
 
-    /// Starts to serve in the background. If only the default port is taken, as by a second process
-    /// on the same machine, the controllers run without the server.
+    /// Starts the server in the background. If `--secure-port` is not set and the default port is
+    /// in use, for example by a second process on the same machine, the controllers run without the
+    /// server.
     pub(crate) async fn serve(self, health: Health, client: Client) -> Result<()> {
         let address = SocketAddr::new(self.address, self.port.unwrap_or(DEFAULT_PORT));
         if address.port() == 0 {
@@ -230,8 +235,8 @@ impl HealthServer {
     }
 }
 
-/// Lists the checks as Kubernetes does. `/livez` leaves out the watches, which fail for reasons
-/// that a restart does not remove.
+/// Renders the results of the health checks in Kubernetes' format. `/livez` omits the watches,
+/// because a restart does not fix their failures.
 fn report(health: &Health, page: &str, query: &str) -> (StatusCode, String) {
     let mut checks = vec![("ping".to_owned(), None)];
     checks.extend(

@@ -1,4 +1,4 @@
-//! `engram controllers`: the controllers, the scheduler and simulated nodes, as clients of any
+//! `engram controllers`: runs the controllers, the scheduler and simulated nodes as clients of any
 //! Kubernetes API server, configured by kube-controller-manager's flags.
 
 mod autoscaler_flags;
@@ -30,9 +30,9 @@ use crate::help;
 use crate::system::signals::EndSignals;
 
 const WRONG_FLAG: u8 = 1;
-/// How long work under way may hold the end up.
+/// How long work in progress may delay the shutdown.
 const END_WITHIN: Duration = Duration::from_secs(2);
-/// How often an API server that does not answer at the start is asked again.
+/// The interval between attempts to reach the API server at startup.
 const RETRY_INTERVAL: Duration = Duration::from_secs(1);
 const LEASE_MIN: Duration = Duration::from_secs(3);
 const USAGE: &str = "Usage: engram controllers --kubeconfig=FILE [flags]\n\n\
@@ -96,23 +96,23 @@ const IGNORED: &[Flag] = &[
     ignored("resource-quota-sync-period", TUNES),
 ];
 
-/// All of it.
+/// All flag tables of `engram controllers`.
 pub(crate) const TABLES: [&[Flag]; 7] =
     [HONOURED, HEALTH_FLAGS, AUTOSCALER_FLAGS, NODE_FLAGS, CLUSTER_FLAGS, SIGNING_FLAGS, IGNORED];
 
-/// By which name the program was called.
+/// The name under which the program was invoked.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum CalledAs {
-    /// `engram controllers`
+    /// Invoked as `engram controllers`.
     Engram,
-    /// `kube-controller-manager`
+    /// Invoked as `kube-controller-manager`.
     ControllerManager,
 }
 
 #[derive(Debug)]
 struct ControllersSetup {
     options: Options,
-    /// The path and the text.
+    /// The path and the contents of the kubeconfig file.
     kubeconfig: Option<(PathBuf, String)>,
     master: Option<String>,
     own_accounts: bool,
@@ -120,7 +120,7 @@ struct ControllersSetup {
     component: Component,
 }
 
-/// Runs until it is stopped.
+/// Runs `engram controllers` until a signal stops it.
 pub(crate) fn run(words: impl Iterator<Item = OsString>, called: CalledAs) -> ExitCode {
     let words: Vec<String> = words.map(|word| word.to_string_lossy().into_owned()).collect();
     if words.iter().any(|word| word == "--help" || word == "-h") {
@@ -166,7 +166,8 @@ impl ControllersSetup {
         let mut options = Options::default();
         let mut selected = given.list("controllers");
         if called == CalledAs::ControllerManager {
-            // Compat: these are other programs there.
+            // Compat: in Kubernetes the scheduler and the nodes are separate programs, so they are
+            // off by default under this name.
             if selected.is_empty() {
                 selected.push("*".to_owned());
             }
@@ -187,12 +188,12 @@ impl ControllersSetup {
         let own_accounts = given.is_on("use-service-account-credentials", false);
         match given.last("leader-elect-resource-name") {
             Some(name) => options.lease_name = name.to_owned(),
-            // The role of `system:kube-controller-manager` allows this one alone.
+            // The role `system:kube-controller-manager` permits only the lease with this name.
             None if own_accounts => options.lease_name = "kube-controller-manager".to_owned(),
             None => {}
         }
         if let Some(most) = given.parsed::<i32>("terminated-pod-gc-threshold")? {
-            // Compat: a negative number keeps all of them, as 0 does.
+            // Compat: a negative threshold keeps all finished pods, as 0 does.
             options.finished_pods_max = usize::try_from(most).unwrap_or_default();
         }
         let read = |path: &str| {
@@ -238,7 +239,8 @@ async fn run_until_signal(client: Client, options: Options) -> Result<()> {
     Ok(())
 }
 
-/// Readiness does not wait for the lease: a standby would never finish starting.
+/// Notifies the service manager once the API server responds. Readiness does not wait for the
+/// leader lease, because a standby instance would never finish starting.
 async fn notify_when_connected(client: Client) {
     let mut pulse = tokio::time::interval(RETRY_INTERVAL);
     loop {

@@ -1,4 +1,5 @@
-//! The flags of kube-controller-manager that say when a node counts as lost, and what follows.
+//! The flags of kube-controller-manager that determine when a node counts as lost, and how fast its
+//! pods are evicted.
 
 use std::time::Duration;
 
@@ -7,7 +8,7 @@ use go_text::duration;
 
 use crate::component::flags::{Flag, GivenFlags, works};
 
-/// Every one of them.
+/// The table of flags for the node lifecycle controller.
 pub(crate) const NODE_FLAGS: &[Flag] = &[
     works("node-monitor-period", "how often node health is checked (5s)"),
     works("node-monitor-grace-period", "how long a node may be silent before it is lost (50s)"),
@@ -18,7 +19,7 @@ pub(crate) const NODE_FLAGS: &[Flag] = &[
     works("unhealthy-zone-threshold", "the share of lost nodes that makes a zone unhealthy (0.55)"),
 ];
 
-/// Reads them. *Errors*: a message for the user.
+/// Reads the node lifecycle settings from the flags. *Errors*: a message for the user.
 pub(crate) fn node_lifecycle(given: &GivenFlags) -> Result<NodeLifecycleSettings, String> {
     let usual = NodeLifecycleSettings::default();
     let settings = NodeLifecycleSettings {

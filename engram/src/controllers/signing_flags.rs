@@ -1,4 +1,4 @@
-//! The flags of `engram controllers` about what the controllers sign: tokens and certificates.
+//! The flags of `engram controllers` for signing service account tokens and certificates.
 
 use controllers::Options;
 use controllers::access::certificates::{CLIENT, KUBELET_CLIENT, KUBELET_SERVING, Signers};
@@ -7,7 +7,7 @@ use go_text::duration;
 
 use crate::component::flags::{Flag, GivenFlags, works};
 
-/// The flags.
+/// The table of flags for signing tokens and certificates.
 pub(crate) const SIGNING_FLAGS: &[Flag] = &[
     works(
         "service-account-private-key-file",
@@ -27,14 +27,15 @@ pub(crate) const SIGNING_FLAGS: &[Flag] = &[
     works("cluster-signing-kubelet-serving-key-file", "its key"),
 ];
 
-/// Signers that may have a CA of their own, by the middle of its flags.
+/// The signers that can have their own CA, each with the middle part of its flag names.
 const OWN: [(&str, &str); 3] = [
     ("kube-apiserver-client", CLIENT),
     ("kubelet-client", KUBELET_CLIENT),
     ("kubelet-serving", KUBELET_SERVING),
 ];
 
-/// Reads them, with a way to read files. *Errors*: a message for the user.
+/// Reads the signing flags into `options`, using `file` to read files. *Errors*: a message for the
+/// user.
 pub(crate) fn read(
     given: &GivenFlags,
     options: &mut Options,

@@ -1,7 +1,8 @@
-//! A quorum of child processes on this machine.
+//! Runs the members of a multi-member dev cluster as child processes on this machine.
 //!
-//! Invariants: a child ends when this process does, because its standard input ends; a child that
-//! ends by itself is said, and the others go on: that is what a quorum is for.
+//! Invariants: a child exits when this process does, because its standard input closes; a child
+//! that exits on its own is reported, and the others keep running, since a quorum tolerates the
+//! loss.
 
 use std::process::Stdio;
 use std::sync::Arc;
@@ -24,14 +25,14 @@ use crate::system::notify;
 use crate::system::signals::EndSignals;
 use crate::{help, logging};
 
-/// How long the members may take until all are healthy.
+/// The timeout for all members to become healthy.
 const READY_WITHIN: Duration = Duration::from_secs(30);
-/// How often their health is asked for meanwhile.
+/// The interval between health checks while the members start.
 const ASK_AGAIN: Duration = Duration::from_millis(50);
-/// How long a clean end may take.
+/// The timeout for the members to shut down gracefully.
 const END_WITHIN: Duration = Duration::from_secs(5);
 
-/// Runs the children until a signal.
+/// Runs the members as child processes until a signal arrives.
 pub(crate) fn run(options: &Options) -> Result<()> {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
     runtime.block_on(live(options))
@@ -40,8 +41,8 @@ pub(crate) fn run(options: &Options) -> Result<()> {
 struct RunningMember {
     node: Node,
     child: Child,
-    /// Ends with this process, and the child with it. Taken out of `child`, which would close it
-    /// when it is waited for.
+    /// The child's standard input. It closes when this process exits, which stops the child. It is
+    /// stored apart from `child`, because waiting for the child would close it.
     _stdin: Option<ChildStdin>,
 }
 
@@ -73,7 +74,8 @@ async fn live(options: &Options) -> Result<()> {
     served.and(end(running, kubernetes).await)
 }
 
-/// Waits for the members, starts Kubernetes over them, and says so.
+/// Waits for the members to become healthy, starts Kubernetes on top of them, and reports
+/// readiness.
 async fn all_ready(
     options: &Options,
     running: &mut [RunningMember],
@@ -103,7 +105,7 @@ async fn all_ready(
     Ok(())
 }
 
-/// Ends Kubernetes first: it stands on the members.
+/// Stops Kubernetes and then the members, because Kubernetes depends on them.
 async fn end(mut running: Vec<RunningMember>, kubernetes: Option<Kubernetes>) -> Result<()> {
     if let Some(kubernetes) = kubernetes {
         kubernetes.stop().await;
@@ -119,12 +121,13 @@ fn spawn(node: &Node, has_reserved_ports: bool) -> Result<Child> {
         .args(node.flags())
         .args(has_reserved_ports.then_some("--socket-reuse-port"))
         .env(PARENT_VARIABLE, "1")
-        // This process says itself when all are ready.
+        // Only this process notifies the service manager, once all members are ready.
         .env_remove(notify::SOCKET_VARIABLE)
         .stdin(Stdio::piped())
         .stdout(Stdio::null())
         .stderr(Stdio::piped())
-        // Ctrl-C reaches this process only, which then ends the children one by one.
+        // With a process group per child, Ctrl-C reaches only this process, which then stops the
+        // children itself.
         .process_group(0)
         .kill_on_drop(true)
         .spawn()
@@ -168,13 +171,13 @@ async fn is_healthy(port: u16) -> bool {
 async fn last_words(member: &mut RunningMember) -> String {
     let mut words = String::new();
     if let Some(mut stderr) = member.child.stderr.take() {
-        // What was read is said; a broken pipe adds nothing to it.
+        // A read error is ignored, because any output that was read is still worth reporting.
         drop(stderr.read_to_string(&mut words).await);
     }
     words.trim().to_owned()
 }
 
-/// Says which members end by themselves; returns at a signal.
+/// Reports each member that exits on its own, until a signal arrives.
 async fn watch_over(running: &mut [RunningMember], signals: &mut EndSignals) {
     let mut pulse = tokio::time::interval(Duration::from_millis(200));
     let mut reported = vec![false; running.len()];
@@ -198,7 +201,7 @@ async fn end_all(running: &mut [RunningMember]) {
     for member in running.iter() {
         let pid = member.child.id().and_then(|id| Pid::from_raw(i32::try_from(id).ok()?));
         if let Some(pid) = pid {
-            // It may have ended a moment ago.
+            // The error is ignored, because the child may have just exited.
             let _ = kill_process(pid, Signal::TERM);
         }
     }

@@ -1,5 +1,5 @@
-//! What `--containers` changes in `engram dev`: the control plane admits real nodes, and this
-//! machine becomes the first one.
+//! Implements `--containers` for `engram dev`: the control plane admits real nodes, and this
+//! machine becomes the first node.
 
 use std::fs;
 use std::net::{IpAddr, Ipv4Addr};
@@ -16,9 +16,10 @@ use serde_json::json;
 
 use crate::node::{HostFlags, NodeHost};
 
-/// Of each node's part of the pod range.
+/// The prefix length of each node's share of the pod range.
 const NODE_PREFIX: u32 = 24;
-/// In the node's folder: the flags that must not change. Only a cluster with containers has it.
+/// The file in the node's directory that records the range flags, which must not change. Only a
+/// cluster with containers has this file.
 const RANGES_FILE: &str = "cluster-ranges";
 
 #[derive(Debug, Clone, Args)]
@@ -27,24 +28,25 @@ pub(crate) struct ContainerFlags {
     /// Run real containers on this machine, and let other machines join; needs root
     #[arg(long, conflicts_with_all = ["no_kubernetes", "sim_nodes"])]
     pub(super) containers: bool,
-    /// The addresses of pods; each node gets 256 of them
+    /// The address range for pods; each node gets 256 addresses
     #[arg(long, default_value = "10.244.0.0/16", value_name = "CIDR", requires = "containers")]
     pub(super) pod_range: IpRange,
-    /// The addresses of Services
+    /// The address range for Services
     #[arg(long, default_value = "10.96.0.0/16", value_name = "CIDR", requires = "containers")]
     service_range: IpRange,
-    /// The addresses of LoadBalancer Services [default: 10.245.0.0/24 with --containers]
+    /// The address range for LoadBalancer Services [default: 10.245.0.0/24 with --containers]
     #[arg(long, value_name = "CIDR")]
     load_balancer_range: Option<IpRange>,
     #[command(flatten)]
     host_flags: HostFlags,
-    /// This machine, after `claim_host`.
+    /// This machine as a node, which `claim_host` sets.
     #[arg(skip)]
     pub(super) host: Option<Arc<NodeHost>>,
 }
 
 impl ContainerFlags {
-    /// Checks the flags against the machine and the data, before anything starts.
+    /// Validates the flags against the machine and the existing data, and claims the machine as a
+    /// node, before anything starts.
     pub(super) fn claim_host(&mut self, data_dir: &Path) -> Result<()> {
         let (pods, services, folder) = (self.pod_range, self.service_range, data_dir.display());
         let ranges = format!("--pod-range {pods} --service-range {services}");
@@ -109,7 +111,7 @@ impl ContainerFlags {
     }
 }
 
-/// Creates the default StorageClass, unless there is one of its name.
+/// Creates the default StorageClass, unless a class with that name already exists.
 pub(super) async fn create_storage_class(kubeconfig: &Path) -> Result<()> {
     let annotations = json!({"storageclass.kubernetes.io/is-default-class": "true"});
     let class = json!({

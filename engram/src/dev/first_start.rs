@@ -1,9 +1,9 @@
-//! Rejects flags that contradict the first start in a data directory. Another `--nodes` would found
-//! a second cluster or wait for missing members, and the members of a quorum know each other by
-//! their ports.
+//! Rejects flags that contradict those of the first start in a data directory. A different
+//! `--nodes` would bootstrap a second cluster or wait for missing members, and the members of a
+//! cluster identify each other by their ports.
 //!
-//! Invariant: nothing is written. The first flags follow from the ids in a member's identity file,
-//! which every release has written.
+//! Invariant: nothing is written. The original flags are derived from the IDs in a member's
+//! identity file, which every release has written.
 
 use std::fs;
 
@@ -13,14 +13,15 @@ use store::MemberId;
 
 use super::options::{CLIENT_PORT_MAX, CLUSTER_TOKEN, NODES_MAX, Options, peer_url};
 
-/// The flags that founded a cluster.
+/// The flag values with which the cluster was first started.
 struct FirstStart {
     nodes: usize,
-    /// `None` if the port may change, or is unknown.
+    /// The original client port, or `None` if the port may change or is unknown.
     client_port: Option<u16>,
 }
 
-/// *Errors*: the data directory needs other flags; the message names them.
+/// Checks that the flags match those of the first start. *Errors*: the data directory needs other
+/// flags, which the message names.
 pub(super) fn check(options: &Options) -> Result<()> {
     let Some(first) = FirstStart::read(options) else { return Ok(()) };
     let (folder, nodes) = (options.data_dir.display(), first.nodes);
@@ -39,7 +40,8 @@ pub(super) fn check(options: &Options) -> Result<()> {
 }
 
 impl FirstStart {
-    /// Returns `None` if no member has started here yet.
+    /// Derives the original flags from the data directory. Returns `None` if no member has started
+    /// there yet.
     fn read(options: &Options) -> Option<Self> {
         let identity_of = |at: usize| {
             let bytes =
@@ -51,14 +53,16 @@ impl FirstStart {
         if cluster_id([identity.member_id]) == identity.cluster_id {
             return Some(Self { nodes: 1, client_port: None });
         }
-        // An id is a hash of the member's port, so the port can only be found by trying.
+        // A member ID is a hash that includes the member's port, so the port can only be found by
+        // trying each one.
         let mut ports = std::iter::once(options.client_port).chain(1..=CLIENT_PORT_MAX);
         let client_port = ports.find(|port| member_id(*port, at) == identity.member_id);
         let founded = |port: u16| {
             let id = |nodes: usize| cluster_id((0..nodes).map(|at| member_id(port, at)));
             [3, NODES_MAX].into_iter().find(|nodes| id(*nodes) == identity.cluster_id)
         };
-        // Members that were restored from a snapshot have other ids.
+        // Members restored from a snapshot have different IDs, so the fallback counts the member
+        // directories.
         let present = (members.last()?.0 + 1) | 1;
         Some(Self { nodes: client_port.and_then(founded).unwrap_or(present), client_port })
     }

@@ -1,8 +1,8 @@
 //! The Kubernetes part of `engram dev`: an API server, the controllers, the scheduler and simulated
-//! nodes, on threads of their own.
+//! nodes, on their own threads.
 //!
 //! Invariants: the store neither waits for this part nor shares threads with it; a failure here is
-//! reported and does not stop the store. Must not know: where the store is.
+//! reported and does not stop the store. Must not know: where the store runs.
 
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -28,14 +28,15 @@ use crate::help;
 use crate::node::{Enrolment, NodeHost, NodeTask};
 
 const THREADS: usize = 2;
-/// How long the text waits for it to be ready.
+/// How long the startup banner waits for Kubernetes to become ready.
 const READY_WITHIN: Duration = Duration::from_secs(15);
-/// Three times the usual, so that a busy machine does not restart the controllers.
+/// The duration of the leader election lease. It is three times the usual value, so that a busy
+/// machine does not restart the controllers.
 const LEASE_DURATION: Duration = Duration::from_secs(45);
-/// How long the controllers may take to end.
+/// The timeout for the controllers to stop.
 const END_WITHIN: Duration = Duration::from_millis(300);
 
-/// The part, running.
+/// The running Kubernetes control plane of `engram dev`.
 pub(crate) struct Kubernetes {
     server: Server,
     shutdown: CancellationToken,
@@ -44,7 +45,8 @@ pub(crate) struct Kubernetes {
     threads: KubernetesThreads,
 }
 
-/// A runtime that a task may drop, as happens when Ctrl-C interrupts the start or the end.
+/// A runtime that can safely be dropped inside an async task, which happens when Ctrl-C interrupts
+/// the startup or the shutdown.
 struct KubernetesThreads(Option<Runtime>);
 
 impl Drop for KubernetesThreads {
@@ -55,18 +57,19 @@ impl Drop for KubernetesThreads {
     }
 }
 
-/// What the ready text shows about the Kubernetes part.
+/// The details about Kubernetes that the startup banner shows.
 #[derive(Debug, Clone)]
 pub(crate) struct ReadyInfo {
     pub(crate) url: String,
     pub(crate) kubeconfig: PathBuf,
     pub(crate) sim_nodes: usize,
-    /// What keeps it from being ready, if it takes too long.
+    /// The failing checks that keep Kubernetes from being ready, if the startup timed out.
     pub(crate) faults: Vec<String>,
 }
 
 impl Kubernetes {
-    /// Starts it and waits until it is ready, or for so long. The storage must work on any runtime.
+    /// Starts Kubernetes, and waits until it is ready or the startup timeout elapses. The storage
+    /// must be usable from any runtime.
     pub(crate) async fn start(
         options: &Options,
         storage: impl FnOnce() -> Result<Arc<dyn Storage>> + Send + 'static,
@@ -85,7 +88,7 @@ impl Kubernetes {
         Ok(Kubernetes { server, shutdown, controllers, node: None, threads })
     }
 
-    /// The details for the ready text.
+    /// Returns the details about Kubernetes for the startup banner.
     pub(crate) fn ready_info(&self, options: &Options) -> ReadyInfo {
         ReadyInfo {
             url: self.server.url(),
@@ -111,7 +114,7 @@ impl Kubernetes {
         self.node.insert(node).ready().await
     }
 
-    /// Ends it.
+    /// Stops the node, the controllers and the API server.
     pub(crate) async fn stop(mut self) {
         if let Some(node) = &mut self.node
             && let Err(error) = node.stop().await
@@ -119,8 +122,8 @@ impl Kubernetes {
             help::complain(&format!("{error:#}"));
         }
         self.shutdown.cancel();
-        // Whatever the controllers have not ended is found again at the next start. The server need
-        // not wait for them: their watches would only hold it up.
+        // The controllers resume any unfinished work at the next start. The server stops without
+        // waiting for them, because their watches would only delay it.
         let controllers = tokio::time::timeout(END_WITHIN, &mut self.controllers);
         let (_, ()) = tokio::join!(controllers, self.server.stop());
     }
@@ -143,7 +146,8 @@ async fn start(
         leader_elect: true,
         lease_name: "kube-controller-manager".to_owned(),
         lease_duration: LEASE_DURATION,
-        // Always the same, so that a start after a crash does not wait for the old lease.
+        // A fixed identity lets a restart after a crash proceed without waiting for the old lease
+        // to expire.
         identity: "engram-dev".to_owned(),
         accounts_by: Some(connect::connect_anonymously(&kubeconfig, None).await?),
         root_ca_pem: Some(server.ca_certificate().to_owned()),

@@ -1,8 +1,9 @@
-//! `engram dev`: a store on this machine, ready in a second; one member in this process, or a
-//! quorum of child processes.
+//! `engram dev`: a store on this machine that is ready in a second, with one member in this process
+//! or several members as child processes.
 //!
-//! Invariants: nothing but the ready text goes to a terminal, the log goes to a file; everything
-//! listens on loopback only, unless containers run. Must not know: how a member works.
+//! Invariants: only the startup banner is written to the terminal, and the log goes to a file;
+//! everything listens on loopback only, unless containers are enabled. Must not know: how a member
+//! works.
 
 mod children;
 mod containers;
@@ -29,7 +30,7 @@ use crate::{help, logging};
 use kubernetes::Kubernetes;
 pub(crate) use options::Options;
 
-/// Runs until Ctrl-C.
+/// Runs `engram dev` until Ctrl-C.
 pub(crate) fn run(words: impl Iterator<Item = OsString>) -> ExitCode {
     let name = OsString::from("engram dev");
     let mut options = match Options::try_parse_from(std::iter::once(name).chain(words)) {
@@ -46,7 +47,7 @@ pub(crate) fn run(words: impl Iterator<Item = OsString>) -> ExitCode {
 }
 
 fn check_and_run(options: &mut Options) -> Result<()> {
-    // Order: wrong flags are rejected before anything is written, or removed by `--ephemeral`.
+    // Order: invalid flags are rejected before anything is written, or removed by `--ephemeral`.
     first_start::check(options)?;
     options.nodes()[0].config()?;
     if options.is_private() {
@@ -62,7 +63,7 @@ fn check_and_run(options: &mut Options) -> Result<()> {
         1 => alone(options),
         _ => children::run(options),
     };
-    // A start that fails, for instance on a taken port, must not remove earlier data.
+    // A failed start, for example because a port is in use, must not remove existing data.
     if ended.is_err() && had_data {
         return ended;
     }
@@ -78,7 +79,8 @@ fn alone(options: &Options) -> Result<()> {
     ended.map_err(|error| anyhow!("{error:#}; the log is {}", node.log.display()))
 }
 
-/// With `--containers`, starts the node and waits for it. Kubernetes is then not optional.
+/// With `--containers`, starts the node and waits until it is ready. A failure of Kubernetes is
+/// fatal in that case.
 async fn start_node(
     options: &Options,
     kubernetes: Option<&mut Kubernetes>,
@@ -94,7 +96,7 @@ async fn start_node(
     }
 }
 
-/// The Kubernetes part, and the text when everything is ready.
+/// Runs Kubernetes alongside a single member, and prints the startup banner when both are ready.
 struct DevSidecar {
     options: Options,
     kubernetes: Option<Kubernetes>,

@@ -14,43 +14,45 @@ use server::config::{self, ServerConfig};
 use super::containers::ContainerFlags;
 
 /// Start a store and a Kubernetes API on this machine, ready in a second. Not for production: it
-/// listens on loopback only (except with --containers), the store without authentication.
+/// listens on loopback only (except with --containers), and the store has no authentication.
 #[derive(Debug, Clone, Parser)]
 #[command(name = "engram dev", disable_version_flag = true)]
 pub(crate) struct Options {
-    /// Where the data is kept
+    /// The directory in which the data is stored
     #[arg(long, default_value = "engram-dev", value_name = "DIR")]
     pub(crate) data_dir: PathBuf,
-    /// Members: 1, or 3 or 5 child processes that form a quorum; fixed by the first start
+    /// Number of store members: 1, or 3 or 5 run as child processes; cannot change after the first
+    /// start
     #[arg(long, default_value_t = 1, value_parser = odd_members)]
     pub(crate) nodes: usize,
-    /// Client port of the first member; its peer port is the next one
+    /// Client port of the first member; its peer port is one higher
     #[arg(long, default_value_t = 2379, value_parser = clap::value_parser!(u16).range(1..=65_000))]
     pub(crate) client_port: u16,
-    /// Port of the Kubernetes API [default: 6443; without Kubernetes when that is taken]
+    /// Port of the Kubernetes API [default: 6443; if that port is in use, only the store starts]
     #[arg(long, value_parser = clap::value_parser!(u16).range(1..=65_535))]
     pub(crate) kube_port: Option<u16>,
-    /// Simulated nodes of the Kubernetes cluster
+    /// Number of simulated nodes in the Kubernetes cluster
     #[arg(long, default_value_t = 3, value_name = "N")]
     pub(crate) sim_nodes: usize,
-    /// The store alone, without the Kubernetes API
+    /// Run only the store, without the Kubernetes API
     #[arg(long)]
     pub(crate) no_kubernetes: bool,
-    /// Remove the data at the end
+    /// Remove the data on exit
     #[arg(long)]
     pub(crate) ephemeral: bool,
     /// Origins of web pages that may use the store, comma separated; * for all [default: only the
     /// console]
     #[arg(long, value_name = "ORIGINS")]
     cors: Option<String>,
-    /// More host names for the store, beside localhost, comma separated; * for all
+    /// Additional host names for the store besides localhost, comma separated; * for all
     #[arg(long, value_name = "HOSTS")]
     host_whitelist: Option<String>,
     /// Local users who may connect to the store; owner admits root and the invoking user
     /// [default: owner with --containers, otherwise everyone]
     #[arg(long, value_name = "WHO", value_parser = ["owner", "everyone"])]
     store_access: Option<String>,
-    /// A port for the first member's metrics and health alone, open to all local users and pods
+    /// A port that serves only the first member's metrics and health, open to all local users and
+    /// pods
     #[arg(long, value_name = "PORT", value_parser = clap::value_parser!(u16).range(1..=65_000))]
     metrics_port: Option<u16>,
     #[command(flatten)]
@@ -75,26 +77,27 @@ pub(crate) struct Node {
     pub(crate) data_dir: PathBuf,
     pub(crate) log: PathBuf,
     initial_cluster: String,
-    /// The flags that follow from optional flags of `engram dev`.
+    /// The `engram server` flags that are derived from optional flags of `engram dev`.
     optional_flags: Vec<String>,
 }
 
-/// The distance of two members' ports: 2379, 2479 … keeps clear of kubeadm's 2381 and of etcd's.
+/// The distance between the ports of two members. 2379, 2479 and so on avoid kubeadm's port 2381
+/// and etcd's ports.
 const PORT_STEP: u16 = 100;
-/// Where kubectl looks for a cluster on its own machine.
+/// The default port of the Kubernetes API, at which kubectl expects a local cluster.
 const KUBE_PORT: u16 = 6443;
 /// The largest value of `--client-port`.
 pub(super) const CLIENT_PORT_MAX: u16 = 65_000;
 pub(super) const NODES_MAX: usize = 5;
 pub(super) const CLUSTER_TOKEN: &str = "engram-dev";
 
-/// Returns the peer URL of the member at this position, from 0.
+/// Returns the peer URL of the member with this zero-based index.
 pub(super) fn peer_url(first_client_port: u16, at: usize) -> String {
     format!("http://127.0.0.1:{}", first_client_port + PORT_STEP * at as u16 + 1)
 }
 
 impl Options {
-    /// The members, first first.
+    /// Returns the members of the dev cluster, in order.
     pub(crate) fn nodes(&self) -> Vec<Node> {
         let client_port = |at: usize| self.client_port + PORT_STEP * at as u16;
         let peers: Vec<String> = (0..self.nodes)
@@ -131,7 +134,8 @@ impl Options {
         self.store_access.as_ref().map_or(self.containers.containers, |who| who == "owner")
     }
 
-    /// Closes the logs to other users, in case they can enter the data directory.
+    /// Makes the log files readable only by their owner, in case other users can enter the data
+    /// directory.
     pub(super) fn make_logs_private(&self) -> Result<()> {
         let kubernetes = (self.nodes > 1 && !self.no_kubernetes).then(|| self.kubernetes_log());
         for log in self.nodes().into_iter().map(|node| node.log).chain(kubernetes) {
@@ -142,7 +146,7 @@ impl Options {
         Ok(())
     }
 
-    /// How the API server is made.
+    /// Returns the options for the API server.
     pub(crate) fn apiserver(&self) -> apiserver::serve::Options {
         let address = SocketAddr::from(([127, 0, 0, 1], self.kube_port.unwrap_or(KUBE_PORT)));
         let folder = self.data_dir.join("kubernetes");
@@ -150,24 +154,26 @@ impl Options {
         options.kubeconfig = Some(self.kubeconfig());
         options.simulated_metrics = true;
         options.front_proxy.generates = true;
-        // Its own users may do everything; others what roles give them, as in any cluster.
+        // The generated users have all permissions. Other users are limited by RBAC, as in any
+        // cluster.
         options.authorization = vec![AuthorizationMode::Node, AuthorizationMode::Rbac];
         self.containers.adjust_apiserver(&mut options);
         options
     }
 
-    /// The administrator's kubeconfig.
+    /// Returns the path of the administrator's kubeconfig.
     pub(crate) fn kubeconfig(&self) -> PathBuf {
         let path = self.data_dir.join("kubeconfig");
         std::path::absolute(&path).unwrap_or(path)
     }
 
-    /// The log of the Kubernetes part where it is not the member's.
+    /// Returns the path of the Kubernetes log, which is used when Kubernetes does not share a
+    /// member's log.
     pub(crate) fn kubernetes_log(&self) -> PathBuf {
         self.data_dir.join("kubernetes.log")
     }
 
-    /// Makes the directory that holds all members and their logs, and locks it until the returned
+    /// Creates the directory that holds all members and their logs, and locks it until the returned
     /// file is dropped.
     pub(crate) fn lock_data_dir(&self) -> Result<File> {
         use std::os::unix::fs::DirBuilderExt as _;
@@ -175,14 +181,15 @@ impl Options {
         let shown = self.data_dir.display();
         let folder = made.and_then(|()| File::open(&self.data_dir));
         let folder = folder.with_context(|| format!("cannot make {shown}"))?;
-        // NFS cannot lock a directory. Each member's own lock still holds there.
+        // Other errors are ignored, because NFS cannot lock a directory. Each member's own lock
+        // still works there.
         if matches!(folder.try_lock(), Err(TryLockError::WouldBlock)) {
             bail!("cannot lock data directory {shown}: it is in use by another process");
         }
         Ok(folder)
     }
 
-    /// Keeps the promise of `--ephemeral`.
+    /// Removes the cluster's data and logs if `--ephemeral` is set.
     pub(crate) fn remove_if_ephemeral(&self) -> Result<()> {
         if !self.ephemeral {
             return Ok(());
@@ -216,12 +223,12 @@ fn remove(path: &Path) -> Result<()> {
 }
 
 impl Node {
-    /// The client URL.
+    /// Returns the member's client URL.
     pub(crate) fn client_url(&self) -> String {
         format!("http://127.0.0.1:{}", self.client_port)
     }
 
-    /// The flags of `engram server` for this member.
+    /// Returns the `engram server` flags for this member.
     pub(crate) fn flags(&self) -> Vec<String> {
         let peer_url = format!("http://127.0.0.1:{}", self.peer_port);
         let client_url = self.client_url();
@@ -236,14 +243,15 @@ impl Node {
             ("initial-cluster-token", CLUSTER_TOKEN.to_owned()),
             ("reject-foreign-requests", "true".to_owned()),
             ("log-outputs", self.log.display().to_string()),
-            // History must not grow for ever on a developer's laptop.
+            // Compact automatically, so that history does not grow without bound on a developer's
+            // laptop.
             ("auto-compaction-retention", "1h".to_owned()),
         ];
         let flags = rows.into_iter().map(|(name, value)| format!("--{name}={value}"));
         flags.chain(self.optional_flags.iter().cloned()).collect()
     }
 
-    /// The same as a configuration.
+    /// Returns this member's flags parsed into a server configuration.
     pub(crate) fn config(&self) -> Result<ServerConfig> {
         let resolved = config::read(&self.flags(), &BTreeMap::new());
         Ok(resolved.context("the flags of a dev member")?.config)

@@ -1,4 +1,5 @@
-//! What `engram dev` says when it is ready: at most 22 lines, ending with lines to copy.
+//! The banner that `engram dev` prints when it is ready: at most 22 lines, ending with example
+//! commands.
 
 use std::time::Duration;
 
@@ -8,18 +9,18 @@ use server::version::ENGRAM_VERSION;
 use super::kubernetes::ReadyInfo;
 use super::options::Options;
 
-/// How it stands with Kubernetes.
+/// The state of the Kubernetes part, as the banner reports it.
 #[derive(Debug)]
 pub(crate) enum Kubernetes {
-    /// Served.
+    /// Kubernetes is running.
     Served(ReadyInfo),
-    /// Not asked for.
+    /// Kubernetes was disabled with `--no-kubernetes`.
     Unwanted,
-    /// Asked for, and why not served.
+    /// Kubernetes failed to start, with the error message.
     Failed(String),
 }
 
-/// For one member in this process.
+/// Returns the banner for a single member in this process.
 pub(crate) fn one_member(
     options: &Options,
     member: &Member,
@@ -55,7 +56,7 @@ Try in another terminal:
     )
 }
 
-/// For a quorum of child processes.
+/// Returns the banner for several members that run as child processes.
 pub(crate) fn quorum(options: &Options, kubernetes: &Kubernetes, took: Duration) -> String {
     let nodes = options.nodes();
     let members: Vec<String> = nodes
@@ -123,7 +124,7 @@ fn rows(options: &Options, kubernetes: &Kubernetes) -> String {
     }
 }
 
-/// Example commands that work with any kubectl.
+/// Returns example commands that work with any kubectl.
 fn kubectl_to_copy(options: &Options, kubernetes: &Kubernetes) -> String {
     let Kubernetes::Served(info) = kubernetes else { return String::new() };
     if let Some(host) = &options.containers.host {
@@ -146,7 +147,7 @@ fn kubectl_to_copy(options: &Options, kubernetes: &Kubernetes) -> String {
     )
 }
 
-/// Example commands for etcdctl and, in case it is not installed, for `engram ctl`.
+/// Returns example commands for etcdctl and, in case that is not installed, for `engram ctl`.
 fn lines_to_copy(ports: &[u16]) -> String {
     let endpoints: Vec<String> = ports.iter().map(|port| format!("127.0.0.1:{port}")).collect();
     let endpoints = endpoints.join(",");

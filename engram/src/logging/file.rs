@@ -1,7 +1,7 @@
-//! A log file with rotation by size and a limit on old files.
+//! A log file that is rotated by size, with a limit on the number and age of old files.
 //!
-//! Compat: names and rules of the rotation that etcd uses: `etcd.log` is put aside as
-//! `etcd-2026-11-21T15-12-19.589.log` beside it.
+//! Compat: the file names and rules are those of etcd's log rotation: `etcd.log` is renamed to
+//! `etcd-2026-11-21T15-12-19.589.log` in the same directory.
 
 use std::fs::{self, File};
 use std::io::{self, Write};
@@ -14,7 +14,7 @@ use flate2::write::GzEncoder;
 use jiff::tz::TimeZone;
 use server::config::LogRotation;
 
-/// A file that is appended to.
+/// A log file that is opened for appending and optionally rotated.
 #[derive(Debug)]
 pub(crate) struct LogFile {
     path: PathBuf,
@@ -24,7 +24,7 @@ pub(crate) struct LogFile {
 }
 
 impl LogFile {
-    /// Opens or creates the file. Compat: with rotation, only its owner may read it.
+    /// Opens or creates the log file. Compat: with rotation, only the file's owner may read it.
     pub(crate) fn open(path: &Path, rotation: Option<LogRotation>) -> io::Result<Self> {
         let mode = if rotation.is_some() { 0o600 } else { 0o666 };
         let file = File::options().create(true).append(true).mode(mode).open(path)?;
@@ -38,15 +38,15 @@ impl LogFile {
         *self = LogFile::open(&self.path, self.rotation)?;
         self.remove_old(rotation)?;
         if rotation.compress {
-            // A separate thread, so that logging does not wait. A file that cannot be compressed
-            // stays as it is.
+            // Compress on a separate thread, so that logging is not blocked. A file that cannot be
+            // compressed stays uncompressed.
             let spawned = std::thread::Builder::new().name("log".to_owned());
             drop(spawned.spawn(move || compress(&aside))?);
         }
         Ok(())
     }
 
-    /// The name for a file rotated now.
+    /// Returns the timestamped path for a file that is rotated at the current time.
     fn aside(&self, rotation: LogRotation) -> io::Result<PathBuf> {
         let now = jiff::Timestamp::now();
         let zone = if rotation.local_time { local_zone() } else { TimeZone::UTC };
@@ -82,12 +82,12 @@ impl LogFile {
                 aside.push((name, entry.path()));
             }
         }
-        // The newest first: their names sort by time.
+        // Sort the rotated files newest first. Their names sort by time.
         aside.sort_by(|one, other| other.0.cmp(&one.0));
         let oldest = Duration::from_secs(rotation.age_days_max.saturating_mul(24 * 3600));
         for (at, (_, path)) in aside.iter().enumerate() {
             let too_many = rotation.files_max > 0 && at >= rotation.files_max;
-            // Its compression may have taken it away meanwhile.
+            // The file may have been removed in the meantime by its compression.
             let Ok(about) = fs::metadata(path) else { continue };
             let age = SystemTime::now().duration_since(about.modified()?);
             let too_old = rotation.age_days_max > 0 && age.is_ok_and(|age| age > oldest);
@@ -99,16 +99,17 @@ impl LogFile {
     }
 }
 
-/// Where the system keeps its time zones. *Source*: Go.
+/// The directories in which the system may keep its time zone files. *Source*: Go.
 const ZONES: [&str; 3] = ["/usr/share/zoneinfo", "/usr/lib/locale/TZ", "/etc/zoneinfo"];
 
-/// The time zone of this process: of `TZ`, or the system's. UTC where none can be read, as in Go.
+/// Returns the local time zone, from `TZ` or else from the system. As in Go, falls back to UTC if
+/// the zone cannot be read.
 fn local_zone() -> TimeZone {
     let variable = std::env::var("TZ").ok();
     let files = match variable.as_deref().map(|zone| zone.strip_prefix(':').unwrap_or(zone)) {
         None => vec![PathBuf::from("/etc/localtime")],
         Some("") => Vec::new(),
-        // An absolute name stands for itself.
+        // If the zone is an absolute path, `join` returns that path unchanged.
         Some(zone) => ZONES.iter().map(|folder| Path::new(folder).join(zone)).collect(),
     };
     let rules = files.iter().find_map(|file| fs::read(file).ok());
@@ -116,10 +117,10 @@ fn local_zone() -> TimeZone {
     zone.unwrap_or(TimeZone::UTC)
 }
 
-/// What is added to the name of a compressed file.
+/// The suffix that is added to the name of a compressed file.
 const COMPRESSED: &str = ".gz";
 
-/// Compresses a rotated file. It keeps its old name until the new one is complete.
+/// Compresses a rotated file. The original is kept until the compressed file is complete.
 fn compress(path: &Path) -> io::Result<()> {
     let named = |suffix: &str| {
         let mut name = path.as_os_str().to_owned();
@@ -129,7 +130,7 @@ fn compress(path: &Path) -> io::Result<()> {
     let (part, whole) = (named(".part"), named(COMPRESSED));
     let mut packed = GzEncoder::new(File::create(&part)?, Compression::default());
     io::copy(&mut File::open(path)?, &mut packed)?;
-    // Order: the copy is on the disk before the original is removed.
+    // Order: the compressed copy is synced to disk before the original is removed.
     packed.finish()?.sync_all()?;
     fs::rename(part, whole)?;
     fs::remove_file(path)

@@ -1,7 +1,7 @@
-//! The log: one JSON object per line with etcd's keys, or lines for people.
+//! The process log: one JSON object per line with etcd's keys, or human-readable lines.
 //!
-//! Compat: keys, their order, times, and the sampling of etcd's logger: of one message, the first
-//! hundred of a second are written and then each hundredth.
+//! Compat: the keys, their order, the timestamps and the sampling follow etcd's logger. Each
+//! second, the first 100 occurrences of a message are written, and after that every 100th.
 
 pub(crate) mod file;
 
@@ -26,23 +26,23 @@ use tracing_subscriber::registry::LookupSpan;
 
 use self::file::LogFile;
 
-/// Starts the log of this process; called once.
+/// Initializes logging for this process. Must be called only once.
 ///
 /// *Errors*: a log file cannot be opened.
 pub(crate) fn start(level: &str, format: LogFormat, outputs: &[String]) -> Result<()> {
     start_rotated(level, format, outputs, None)
 }
 
-/// As [`start`], with rotation of the log file.
+/// Initializes logging like [`start`], with rotation of the log file.
 pub(crate) fn start_rotated(
     level: &str,
     format: LogFormat,
     outputs: &[String],
     rotation: Option<LogRotation>,
 ) -> Result<()> {
-    // openraft logs each step at `info` and warns at each attempt to reach a dead peer; `raft` logs
-    // that once a minute. `openraft::raft` logs each cancelled caller as an error. Our handshake
-    // code already logs the failures that rustls warns about.
+    // openraft logs each step at `info` and warns at each attempt to reach a dead peer, which the
+    // `raft` crate already logs once a minute. `openraft::raft` logs each cancelled caller as an
+    // error. Engram's handshake code already logs the failures that rustls warns about.
     let openraft = match level {
         "debug" => "openraft=info",
         _ => "openraft=error,openraft::raft=off",
@@ -52,8 +52,8 @@ pub(crate) fn start_rotated(
     tracing_subscriber::fmt()
         .with_env_filter(EnvFilter::new(filter))
         .with_ansi(false)
-        // Write errors would be reported on standard error, which ends the process if that is the
-        // broken output. The store must keep running without its log.
+        // Write errors would be reported on standard error, which would stop the process if
+        // standard error is the broken output. The store must keep running without its log.
         .log_internal_errors(false)
         .with_writer(writer(outputs, rotation)?)
         .event_format(lines)
@@ -81,25 +81,27 @@ fn writer(outputs: &[String], rotation: Option<LogRotation>) -> Result<BoxMakeWr
     Ok(all.unwrap_or_else(|| BoxMakeWriter::new(io::stderr)))
 }
 
-/// `{"level":"info","ts":"…","caller":"…","msg":"…", fields}`, or the same parted by tabs.
+/// Formats a log event as `{"level":"info","ts":"…","caller":"…","msg":"…", fields}`, or as the
+/// same values separated by tabs.
 struct LineFormatter {
     format: LogFormat,
     said: Mutex<HashMap<Identifier, MessageCount>>,
 }
 
-/// How often one message was said in one second.
+/// The number of times that one message was logged in the current second.
 #[derive(Default)]
 struct MessageCount {
     second: u64,
     times: u64,
 }
 
-/// *Source*: the sampling of etcd's logger.
+/// The number of occurrences of a message that are logged each second before sampling starts.
+/// *Source*: etcd's logger.
 const SAID_FIRST: u64 = 100;
 const SAID_THEN_EACH: u64 = 100;
 
 impl LineFormatter {
-    /// Whether a message is one too many in this second.
+    /// Counts an occurrence of a message, and returns whether sampling drops it.
     fn is_left_out(&self, metadata: &Metadata<'_>) -> bool {
         let now = std::time::SystemTime::now().duration_since(std::time::UNIX_EPOCH);
         let second = now.map_or(0, |now| now.as_secs());
@@ -170,7 +172,7 @@ fn level(level: Level) -> &'static str {
     }
 }
 
-/// The folder, the file and the line, as zap shortens them.
+/// Returns the call site as its last directory, file and line, as zap's short caller format does.
 fn caller(metadata: &Metadata<'_>) -> String {
     let (Some(file), Some(line)) = (metadata.file(), metadata.line()) else {
         return metadata.target().to_owned();
@@ -179,7 +181,8 @@ fn caller(metadata: &Metadata<'_>) -> String {
     format!("{}:{line}", &file[start..])
 }
 
-/// JSON with a space after each comma and colon, as zap writes it for people.
+/// Formats the fields as JSON with a space after each comma and colon, as zap's console encoder
+/// does.
 fn spaced_fields(fields: &[(String, Value)]) -> String {
     let fields = fields.iter();
     let fields =
@@ -198,18 +201,20 @@ fn spaced(value: &Value) -> String {
 
 struct LogLine {
     message: String,
-    /// In the order of the code, which is etcd's where it says the same.
+    /// The fields in the order of the logging call, which follows etcd's order for messages that
+    /// etcd also has.
     fields: Vec<(String, Value)>,
 }
 
-/// A field of this name holds others: a list of names and values, as JSON.
+/// The name of a special log field whose value is a JSON list of name-value pairs. Each pair
+/// becomes a field of its own.
 const PAIRS: &str = "pairs";
 
 impl LogLine {
     fn set(&mut self, field: &Field, value: impl Into<Value>) {
         match (field.name(), value.into()) {
             ("message", Value::String(text)) => self.message = text,
-            // Of the `log` crate's own bookkeeping.
+            // Skip the metadata fields that the `log` crate adds.
             (name, _) if name.starts_with("log.") => {}
             (PAIRS, Value::String(pairs)) => {
                 self.fields.extend(serde_json::from_str::<Vec<_>>(&pairs).unwrap_or_default());
@@ -222,7 +227,8 @@ impl LogLine {
 impl Visit for LogLine {
     fn record_debug(&mut self, field: &Field, value: &dyn fmt::Debug) {
         let text = format!("{value:?}");
-        // A list of texts is shown as JSON would; what only looks like one stays a text.
+        // A list of strings is logged as a JSON array. A value that only looks like a list stays a
+        // string.
         let list = text.starts_with('[').then(|| serde_json::from_str::<Value>(&text).ok());
         match list.flatten() {
             Some(list) if field.name() != "message" => self.set(field, list),

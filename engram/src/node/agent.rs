@@ -1,5 +1,5 @@
-//! What a running node keeps up: the network, the pause image, folders for claims; and the events
-//! that say what is wrong with the machine.
+//! Maintains a running node: its pod network, the pause image and the directories for volume
+//! claims. Reports problems with the machine as events.
 
 use std::fs;
 use std::path::Path;
@@ -16,25 +16,26 @@ use super::host::NodeHost;
 use super::network::PodNetwork;
 use super::routes::ClusterRanges;
 
-/// How often the machine is checked for what others have changed.
+/// The interval at which the machine is checked for changes made by other programs.
 const CHECK_EVERY: Duration = Duration::from_secs(30);
 const CLOCK_DIFFERENCE_SECONDS_MAX: i64 = 10;
 
-/// The node as a client of its cluster.
+/// The agent that maintains this node, as a client of the cluster's API server.
 pub(super) struct NodeAgent<'a> {
     host: &'a NodeHost,
     api: ClusterApi,
     watch: NodeWatch,
-    /// The certificate that `api` shows.
+    /// The client certificate that `api` presents.
     certificate: Vec<u8>,
     ranges: ClusterRanges,
     network: Option<PodNetwork>,
-    /// Why `network` could not be applied.
+    /// The error from applying `network`, if that failed.
     pub(super) network_fault: Option<String>,
 }
 
 impl<'a> NodeAgent<'a> {
-    /// *Errors*: the kubelet has no valid certificate yet, or the API server does not answer.
+    /// Connects to the API server as the node. *Errors*: the kubelet has no valid certificate yet,
+    /// or the API server does not respond.
     pub(super) async fn connect(host: &'a NodeHost) -> Result<Self> {
         let certificate = fs::read(host.path(CLIENT_CERTIFICATE))?;
         let api = node_api(host).await?;
@@ -55,7 +56,7 @@ impl<'a> NodeAgent<'a> {
         self.watch.nodes().into_iter().find(|node| node.name == self.host.name)
     }
 
-    /// Applies what has changed among the nodes.
+    /// Updates the pod network if the cluster's nodes have changed.
     pub(super) async fn follow_nodes(&mut self) {
         let network = PodNetwork::of(self.host, &self.watch.nodes(), self.ranges);
         let Some(network) = network.filter(|it| self.network.as_ref() != Some(it)) else { return };
@@ -71,7 +72,7 @@ impl<'a> NodeAgent<'a> {
         self.network = Some(network);
     }
 
-    /// Runs until it is dropped.
+    /// Maintains the node until the future is dropped.
     pub(super) async fn run(mut self, exits: &mut mpsc::Receiver<String>) {
         let mut next_check = Instant::now();
         loop {
@@ -118,13 +119,15 @@ impl<'a> NodeAgent<'a> {
     }
 }
 
-/// When the node was last reported as ready, if the cluster can be asked.
+/// Returns the time at which the node was last reported as ready, or `None` if the cluster cannot
+/// be queried.
 pub(super) async fn last_report(host: &NodeHost) -> Option<i64> {
     let api = node_api(host).await.ok()?;
     api.node(&host.name).await.ok()??.ready_at
 }
 
-/// Connects with the kubelet's current certificate, and passes that on to kube-proxy and CoreDNS.
+/// Connects with the kubelet's current certificate, and copies that certificate for kube-proxy and
+/// CoreDNS.
 async fn node_api(host: &NodeHost) -> Result<ClusterApi> {
     copy_client_certificate(host)?;
     Ok(ClusterApi::new(&fs::read_to_string(host.path(KUBECONFIG))?).await?)

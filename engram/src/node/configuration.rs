@@ -14,10 +14,11 @@ use super::network::{CNI_FOLDER, DNS_ADDRESS};
 use super::programs;
 
 const DOMAIN: &str = "cluster.local";
-/// `OVERLAYFS_SUPER_MAGIC`.
+/// The file system type that `statfs` reports for overlayfs (`OVERLAYFS_SUPER_MAGIC`).
 const OVERLAY: i128 = 0x794c_7630;
 
-/// How containerd stores layers. Overlay mounts do not nest, so inside one it copies them.
+/// Returns the containerd snapshotter for storing image layers. Overlay mounts cannot be nested, so
+/// on overlayfs the layers are copied instead.
 pub(super) fn snapshotter(data_dir: &str) -> &'static str {
     match rustix::fs::statfs(data_dir).is_ok_and(|it| i128::from(it.f_type) == OVERLAY) {
         true => "native",
@@ -65,7 +66,8 @@ pub(super) fn kubelet(host: &NodeHost) -> Result<Vec<String>> {
         "cgroupDriver": "cgroupfs", "failCgroupV1": false, "failSwapOn": false,
         "hairpinMode": "hairpin-veth",
         "volumePluginDir": host.path("volume-plugins"),
-        // An image from an archive cannot be pulled again, so it stays until the disk is full.
+        // An image loaded from an archive cannot be pulled again, so images are kept until the disk
+        // is full.
         "imageGCHighThresholdPercent": 100,
         "evictionHard": {
             "memory.available": "100Mi", "nodefs.available": "1Gi", "imagefs.available": "1Gi",
@@ -87,7 +89,8 @@ pub(super) fn kubelet(host: &NodeHost) -> Result<Vec<String>> {
     Ok(words)
 }
 
-/// Flags alone: beside a file, kube-proxy would ignore the user's flags.
+/// Returns kube-proxy's command line. It uses only flags, because with a configuration file
+/// kube-proxy would ignore the user's flags.
 pub(super) fn kube_proxy(host: &NodeHost) -> Vec<String> {
     let mut words = vec![
         "kube-proxy".to_owned(),
@@ -95,7 +98,7 @@ pub(super) fn kube_proxy(host: &NodeHost) -> Vec<String> {
         format!("--hostname-override={}", host.name),
         format!("--proxy-mode={}", host.flags.proxy_mode.as_deref().unwrap_or("iptables")),
         "--detect-local-mode=NodeCIDR".to_owned(),
-        // The size of that table is the whole machine's setting.
+        // Leave the size of the conntrack table unchanged, because it is a machine-wide setting.
         "--conntrack-max-per-core=0".to_owned(),
     ];
     words.extend_from_slice(&host.flags.kube_proxy_arg);

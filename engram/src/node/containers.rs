@@ -1,4 +1,4 @@
-//! What a node asks of its containerd, by `ctr`: images, and the end of all containers.
+//! Manages the node's containerd through `ctr`: loads images and stops all containers.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -17,9 +17,9 @@ use super::supervisor::send_signal;
 use crate::help;
 
 pub(super) const SOCKET: &str = "/run/engram/containerd.sock";
-/// Its process holds the namespaces of a pod.
+/// The pause image, whose process holds the namespaces of a pod.
 pub(super) const PAUSE_IMAGE: &str = "localhost/engram-pause:1";
-/// How long containers get after SIGTERM when the node stops, and then after SIGKILL.
+/// The signals that stop containers when the node stops, each with the time to wait after it.
 const SIGNALS: [(Signal, Duration); 2] =
     [(Signal::TERM, Duration::from_secs(10)), (Signal::KILL, Duration::from_secs(30))];
 const ASK_AGAIN: Duration = Duration::from_millis(200);
@@ -33,7 +33,7 @@ pub(super) async fn is_listening() -> bool {
     UnixStream::connect(SOCKET).await.is_ok()
 }
 
-/// `engram node load-image`. Returns a line for each image.
+/// Implements `engram node load-image`. Returns a report with one line per image.
 pub(super) async fn load_images(archives: &[PathBuf], wanted: Option<&Path>) -> Result<String> {
     for archive in archives {
         fs::metadata(archive).with_context(|| format!("cannot read {}", archive.display()))?;
@@ -67,8 +67,8 @@ async fn import(archive: &str, data_dir: &str) -> Result<String> {
     ctr(&["images", "import", "--snapshotter", snapshotter(data_dir), archive]).await
 }
 
-/// Makes the image from the machine's catatonit, a static program, so that no registry is needed.
-/// A kubelet with a full disk removes it.
+/// Builds the pause image if it is missing, from the machine's statically linked catatonit, so that
+/// no registry is needed. The kubelet removes the image when the disk is full.
 pub(super) async fn ensure_pause_image(host: &NodeHost) -> Result<()> {
     if ctr(&["images", "list", "--quiet"]).await?.lines().any(|name| name == PAUSE_IMAGE) {
         return Ok(());
@@ -92,7 +92,7 @@ pub(super) async fn ensure_pause_image(host: &NodeHost) -> Result<()> {
     Ok(fs::remove_dir_all(&folder)?)
 }
 
-/// Ends the containers. containerd then removes their mounts and their shims.
+/// Stops all containers. containerd then removes their mounts and their shims.
 pub(super) async fn stop_all() -> Result<()> {
     for (signal, patience) in SIGNALS {
         let (deadline, mut signalled) = (Instant::now() + patience, Vec::new());

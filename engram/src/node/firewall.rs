@@ -1,7 +1,7 @@
-//! The node's rules in iptables: pods are forwarded, and outside the cluster they have the node's
-//! address.
+//! The node's iptables rules, which forward pod traffic and masquerade it behind the node's address
+//! outside the cluster.
 //!
-//! Invariant: the rules of other programs stay as they are.
+//! Invariant: the rules of other programs are left unchanged.
 
 use anyhow::Result;
 use controllers::network::ip_range::IpRange;
@@ -19,7 +19,8 @@ pub(super) async fn install(own: IpRange, others: &[IpRange]) -> Result<()> {
     }
     rules += &format!("-A ENGRAM-POSTROUTING -s {own} ! -d 224.0.0.0/4 -j MASQUERADE\nCOMMIT\n");
     run(&["iptables-restore", "--wait", "--noflush"], &rules).await?;
-    // Order: last in their chains, after kube-proxy and network policies.
+    // Order: the jumps are appended last in their chains, after the rules of kube-proxy and network
+    // policies.
     for (table, chain) in [("filter", "FORWARD"), ("nat", "POSTROUTING")] {
         let jump = |verb: &str| format!("iptables -w -t {table} {verb} {chain} -j ENGRAM-{chain}");
         if run_line(&jump("-C")).await.is_err() {
@@ -29,23 +30,24 @@ pub(super) async fn install(own: IpRange, others: &[IpRange]) -> Result<()> {
     Ok(())
 }
 
-/// Whether kube-proxy has written its first rules.
+/// Returns whether kube-proxy has written its first rules.
 pub(super) async fn has_services() -> bool {
     run_line("iptables -w -t nat -S KUBE-SERVICES").await.is_ok_and(|rules| rules.contains("-A "))
 }
 
-/// Removes our chains, and those of the kubelet, kube-proxy and host ports.
+/// Removes Engram's chains, and the chains of the kubelet, kube-proxy and host ports.
 pub(super) async fn remove() -> Result<()> {
     let v4 = run_line("iptables-save").await?;
     run(&["iptables-restore", "--wait", "--noflush"], &removal(&v4)).await?;
-    // A kernel may have no IPv6.
+    // The kernel may not support IPv6, so a failure to list its rules is ignored.
     if let Ok(v6) = run_line("ip6tables-save").await {
         run(&["ip6tables-restore", "--wait", "--noflush"], &removal(&v6)).await?;
     }
     Ok(())
 }
 
-/// From the output of `iptables-save`, the input of `iptables-restore` that removes them.
+/// Converts the output of `iptables-save` into an `iptables-restore` script that removes the node's
+/// chains.
 fn removal(saved: &str) -> String {
     let (own_ports, other_ports): (Vec<&str>, Vec<&str>) = saved
         .lines()
@@ -55,7 +57,8 @@ fn removal(saved: &str) -> String {
         chain.starts_with("ENGRAM-")
             || chain.starts_with("KUBE-")
             || own_ports.iter().any(|rule| target(rule) == chain)
-            // Podman uses the same plugin, and so the same chains.
+            // Podman uses the same portmap plugin and chains, so they are kept while other rules
+            // use them.
             || (chain.starts_with("CNI-HOSTPORT-") && other_ports.is_empty())
     };
     let (mut script, mut deletions) = (String::new(), String::new());

@@ -19,16 +19,18 @@ pub(crate) struct NodeCommand {
     /// The API server of the cluster to join
     #[arg(long, value_name = "URL", value_parser = server_url)]
     pub(super) join: Option<String>,
-    /// What `engram node token` printed; only the first start needs it
+    /// The join token that `engram node token` printed; needed only for the first start
     #[arg(long, env = "ENGRAM_JOIN_TOKEN", hide_env_values = true)]
     pub(super) token: Option<String>,
-    /// An administrator's kubeconfig: prepare that cluster for nodes, and be its first one
+    /// An administrator's kubeconfig; prepares that cluster for nodes and joins it as the first
+    /// node
     #[arg(long, value_name = "FILE", conflicts_with = "join")]
     pub(super) kubeconfig: Option<PathBuf>,
-    /// The controllers' --cluster-cidr; no node routes addresses outside it to another node
+    /// The controllers' --cluster-cidr; addresses outside this range are never routed to another
+    /// node
     #[arg(long, value_name = "CIDR", requires = "kubeconfig", value_parser = pod_range)]
     pub(super) pod_range: Option<IpRange>,
-    /// Where certificates, images and volumes are kept
+    /// The directory in which certificates, images and volumes are stored
     #[arg(long, default_value = "engram-node", value_name = "DIR")]
     pub(super) data_dir: PathBuf,
     #[command(flatten)]
@@ -48,7 +50,7 @@ pub(super) enum NodeAction {
     },
     /// Load images into the node that runs on this machine
     LoadImage {
-        /// Tar files, as `docker save` and `podman save` write them
+        /// Tar files, as written by `docker save` or `podman save`
         #[arg(required = true, value_name = "ARCHIVE")]
         archives: Vec<PathBuf>,
         /// Fail unless the node has this data directory
@@ -57,22 +59,24 @@ pub(super) enum NodeAction {
     },
 }
 
-// The flags that `engram dev --containers` has too. A doc comment would replace the commands' own.
+// The flags that `engram node` shares with `engram dev --containers`. This is not a doc comment,
+// because clap would use it in place of each command's description.
 #[derive(Debug, Clone, Default, PartialEq, Args)]
 pub(crate) struct HostFlags {
-    /// The node's name [default: that of its last start, or the host name]
+    /// The node's name [default: the name from its last start, or the host name]
     #[arg(long, value_name = "NAME", value_parser = node_name)]
     pub(super) node_name: Option<String>,
-    /// The IPv4 address at which other nodes reach it [default: that of the default route]
+    /// The IPv4 address at which other nodes reach this node [default: the address of the default
+    /// route]
     #[arg(long, value_name = "IP")]
     pub(super) node_ip: Option<Ipv4Addr>,
-    /// How kube-proxy forwards to Services [default: iptables]
+    /// The mode in which kube-proxy forwards to Services [default: iptables]
     #[arg(long, value_name = "MODE", value_parser = ["iptables", "ipvs"])]
     pub(super) proxy_mode: Option<String>,
-    /// One more flag for the kubelet, as in --kubelet-arg=--max-pods=200
+    /// An additional flag for the kubelet, as in --kubelet-arg=--max-pods=200
     #[arg(long, value_name = "FLAG", allow_hyphen_values = true)]
     pub(super) kubelet_arg: Vec<String>,
-    /// One more flag for kube-proxy
+    /// An additional flag for kube-proxy
     #[arg(long, value_name = "FLAG", allow_hyphen_values = true)]
     pub(super) kube_proxy_arg: Vec<String>,
 }
@@ -100,7 +104,7 @@ fn token_life(text: &str) -> Result<Duration, String> {
     life.ok_or_else(|| "a duration of at least 10s, such as 30m or 24h".to_owned())
 }
 
-/// The name is also the value of a label, which has at most 63 bytes.
+/// Validates a node name. The name is also used as a label value, which is limited to 63 bytes.
 pub(super) fn node_name(text: &str) -> Result<String, String> {
     let is_label = |label: &str| {
         !label.is_empty()

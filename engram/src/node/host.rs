@@ -1,4 +1,4 @@
-//! This machine, checked and reserved for one node: its name, its address and its folders.
+//! Checks this machine and reserves it for one node, with the node's name, address and directories.
 
 use std::fs::{self, DirBuilder, File};
 use std::io::Write as _;
@@ -12,28 +12,30 @@ use super::flags::{self, HostFlags};
 use super::programs;
 use crate::system::machine;
 
-/// What lasts only as long as the containers do.
+/// The directory for runtime files that are needed only while containers are running.
 pub(crate) const RUN_FOLDER: &str = "/run/engram";
-/// Holds the data directory of the node whose containers may be running.
+/// The file that records the data directory of the node whose containers may be running.
 pub(super) const OWNER_FILE: &str = "/run/engram/data-dir";
 const PID_FILE: &str = "/run/engram/node.pid";
-/// The kubelet has sockets in it, and the path of a socket has at most 107 bytes.
+/// The maximum length of the data directory's path. The kubelet creates sockets under it, and a
+/// socket path is limited to 107 bytes.
 const DATA_DIR_BYTES_MAX: usize = 66;
 const PORTS: [(u16, &str); 2] = [(10250, "kubelet"), (10256, "kube-proxy")];
 
-/// See the module's page.
+/// This machine, validated and locked for use as one node.
 #[derive(Debug)]
 pub(crate) struct NodeHost {
     pub(crate) name: String,
     pub(crate) address: Ipv4Addr,
-    /// Absolute, and without links.
+    /// The absolute path of the data directory, with symbolic links resolved.
     pub(super) data_dir: String,
     pub(super) flags: HostFlags,
     _lock: File,
 }
 
 impl NodeHost {
-    /// *Errors*: a program is missing, the machine is a node already, or a flag does not fit it.
+    /// Validates the machine and locks it for one node. *Errors*: a program is missing, the machine
+    /// is already a node, or a flag does not match the machine.
     pub(crate) fn claim(data_dir: &Path, flags: HostFlags) -> Result<Self> {
         programs::check(&flags)?;
         let lock = lock()?;
@@ -49,12 +51,12 @@ impl NodeHost {
         Ok(host)
     }
 
-    /// A path below the node's folder.
+    /// Returns the path of a file in the node's directory.
     pub(crate) fn path(&self, name: &str) -> String {
         format!("{}/node/{name}", self.data_dir)
     }
 
-    /// Writes a file below the node's folder, and returns its path.
+    /// Writes a file in the node's directory, and returns its path.
     pub(crate) fn write(&self, name: &str, text: &str) -> Result<String> {
         let path = self.path(name);
         write_private(&path, text)?;
@@ -63,7 +65,7 @@ impl NodeHost {
 }
 
 fn lock() -> Result<File> {
-    // Containers with user namespaces must be able to pass through it.
+    // Containers with user namespaces must be able to traverse the run directory.
     let made = DirBuilder::new().recursive(true).mode(0o711).create(RUN_FOLDER);
     let file = made.and_then(|()| File::options().create(true).append(true).open(PID_FILE));
     let mut file = file.with_context(|| format!("cannot write {PID_FILE}"))?;
@@ -91,7 +93,7 @@ fn address(wanted: Option<Ipv4Addr>) -> Result<Ipv4Addr> {
 fn checked_data_dir(path: &Path) -> Result<String> {
     make_folder(path)?;
     let path = path.canonicalize()?;
-    // The options of an overlay mount and CoreDNS' configuration cannot quote these.
+    // Overlay mount options and CoreDNS' configuration cannot quote these characters.
     let is_special = |letter: char| letter.is_control() || ",:\"\\{".contains(letter);
     let text =
         path.to_str().filter(|it| it.len() <= DATA_DIR_BYTES_MAX && !it.contains(is_special));
@@ -130,8 +132,8 @@ fn make_folder(path: &Path) -> Result<()> {
     made.with_context(|| format!("cannot make {}", path.display()))
 }
 
-/// The file appears whole, for its owner alone. One with the same text is left, so that a node
-/// starts on a full disk.
+/// Writes a file atomically, readable only by its owner. A file that already has this content is
+/// not rewritten, so that a node can start on a full disk.
 pub(super) fn write_private(path: &str, text: &str) -> Result<()> {
     if fs::read_to_string(path).is_ok_and(|old| old == text) {
         return Ok(());

@@ -1,8 +1,9 @@
-//! The start and the end of a node.
+//! Starts and stops a node.
 //!
-//! Order of the start: credentials, bridge, containerd, kubelet; with its certificate CoreDNS; with
-//! the node's range the network and kube-proxy. Order of the end: the kubelet first, which would
-//! start containers again; containerd after its containers.
+//! Order of the start: credentials, bridge, containerd and kubelet; then CoreDNS, once the kubelet
+//! has its certificate; then the network and kube-proxy, once the node has a pod range. Order of
+//! the shutdown: the kubelet first, because it would restart containers; containerd after its
+//! containers.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -22,7 +23,7 @@ use super::{configuration, containers, firewall, mounts, network};
 use crate::help;
 
 const LOOK_AGAIN: Duration = Duration::from_millis(100);
-/// After this time, a start says what it waits for.
+/// The interval at which a starting node reports what it is waiting for.
 const SILENCE_MAX: Duration = Duration::from_secs(20);
 const EXITS_MAX: usize = 16;
 
@@ -40,7 +41,8 @@ impl NodeTask {
         Self { ready, shutdown, task: Some(task) }
     }
 
-    /// Waits, once, until pods can run with DNS and Services. *Errors*: the node has ended.
+    /// Waits until pods can run with DNS and Services. May be called only once. *Errors*: the node
+    /// has stopped.
     pub(crate) async fn ready(&mut self) -> Result<()> {
         match (&mut self.ready).await {
             Ok(()) => Ok(()),
@@ -48,7 +50,8 @@ impl NodeTask {
         }
     }
 
-    /// Stops the node and its pods. *Errors*: why it did not start, or what it left behind.
+    /// Stops the node and its pods. *Errors*: the reason why the node did not start, or why its
+    /// cleanup failed.
     pub(crate) async fn stop(&mut self) -> Result<()> {
         self.shutdown.cancel();
         let Some(task) = &mut self.task else { return Ok(()) };
@@ -66,7 +69,8 @@ async fn run(
 ) -> Result<()> {
     let enrolling = shutdown.run_until_cancelled(enrolment.complete(&host, shutdown.clone()));
     let Some(()) = enrolling.await.transpose()? else { return Ok(()) };
-    // After a node that was killed, containers may run before this kubelet does.
+    // If the previous node process was killed, its containers may be running before this kubelet
+    // starts.
     let had_containers = Path::new(OWNER_FILE).exists();
     let (sender, mut exits) = mpsc::channel(EXITS_MAX);
     let (mut runtime, mut clients) = (Supervisor::new(sender.clone()), Supervisor::new(sender));
@@ -121,7 +125,7 @@ async fn start<'a>(
     while agent.own_node().is_none_or(|node| node.pod_range.is_none()) {
         progress.wait_for("a free pod range from controllers with --allocate-node-cidrs").await;
     }
-    // Compat: kube-proxy ends when its node's address changes.
+    // Compat: wait for the address first, because kube-proxy exits when its node's address changes.
     while agent.own_node().is_none_or(|node| node.address != Some(host.address)) {
         progress.wait_for("the kubelet to report its address").await;
     }
@@ -141,7 +145,8 @@ async fn missing_part(
     old_report: Option<i64>,
 ) -> Option<String> {
     let node = agent.own_node().unwrap_or_default();
-    // Ignore a report from before this start. Its age is no guide: the clock may have been set.
+    // Ignore a ready report from before this start. The report's age is not reliable, because the
+    // clock may have been changed.
     if node.ready_at.is_none() || node.ready_at == old_report {
         let cause = agent.network_fault.as_ref().unwrap_or(&node.message);
         return Some(format!("the kubelet: {cause}"));

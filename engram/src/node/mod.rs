@@ -1,9 +1,9 @@
 //! `engram node`: makes this machine a node. It configures and supervises containerd, the kubelet,
-//! kube-proxy and CoreDNS, and keeps the network of the pods.
+//! kube-proxy and CoreDNS, and maintains the pod network.
 //!
-//! Invariants: a machine runs one node; nothing of the machine is changed before all checks have
-//! passed; a node that was stopped leaves no process, mount, route or rule.
-//! Must not know: which control plane it joins.
+//! Invariants: a machine runs at most one node; nothing on the machine is changed before all checks
+//! have passed; a stopped node leaves behind no process, mount, route or rule. Must not know: which
+//! control plane it joins.
 
 mod agent;
 mod configuration;
@@ -40,7 +40,7 @@ pub(crate) use host::{NodeHost, RUN_FOLDER};
 pub(crate) use lifecycle::NodeTask;
 pub(crate) use mounts::ensure_unmounted;
 
-/// Runs a node until Ctrl-C, or one of the subcommands.
+/// Runs a node until Ctrl-C, or runs one of the subcommands.
 pub(crate) fn run(words: impl Iterator<Item = OsString>) -> ExitCode {
     let name = OsString::from("engram node");
     let command = NodeCommand::parse_from(std::iter::once(name).chain(words));

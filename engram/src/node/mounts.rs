@@ -1,4 +1,4 @@
-//! The mounts and cgroups that pods leave behind.
+//! Cleans up the mounts and cgroups that pods leave behind.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -8,11 +8,13 @@ use anyhow::{Result, bail};
 use super::host::{NodeHost, RUN_FOLDER};
 use super::programs;
 
-/// Unmounts the volumes and namespaces of pods, and removes what only running containers need.
+/// Unmounts the volumes and namespaces of pods, and removes the runtime files and cgroups of their
+/// containers.
 pub(super) async fn clear(host: &NodeHost) -> Result<()> {
     for folder in [host.path("kubelet"), RUN_FOLDER.to_owned()] {
         for point in mounts_below(Path::new(&folder))?.iter().rev() {
-            // One may have gone with another. What counts is checked below.
+            // Errors are ignored, because one unmount may have removed another mount too. The
+            // result is checked below.
             drop(programs::run(&["umount", "--lazy", point], "").await);
         }
         ensure_unmounted(Path::new(&folder))?;
@@ -27,7 +29,8 @@ pub(super) async fn clear(host: &NodeHost) -> Result<()> {
     Ok(())
 }
 
-/// Order: call before removing a folder, since a mount in it may be a disk with a user's data.
+/// Fails if anything is mounted under the directory. Order: call this before removing a directory,
+/// because a mount in it may be a disk with a user's data.
 pub(crate) fn ensure_unmounted(folder: &Path) -> Result<()> {
     match mounts_below(&folder.canonicalize().unwrap_or_else(|_| folder.to_owned()))?.first() {
         Some(point) => bail!("{point} is still mounted"),
@@ -40,7 +43,8 @@ fn mounts_below(folder: &Path) -> Result<Vec<String>> {
     let point = |line: &str| {
         let mut fields = line.split(' ').skip(3);
         let (source, point) = (fields.next()?, fields.next()?.replace("\\040", " "));
-        // The kubelet may bind its folder onto itself; a whole disk there is the user's.
+        // The kubelet may bind-mount its directory onto itself. A whole file system that is mounted
+        // there belongs to the user, and is skipped.
         let is_disk = source == "/" && Path::new(&point) == folder;
         (Path::new(&point).starts_with(folder) && !is_disk).then_some(point)
     };
@@ -53,6 +57,6 @@ fn entries(folder: &Path) -> Vec<PathBuf> {
 
 fn remove_cgroup(path: &Path) {
     entries(path).iter().filter(|child| child.is_dir()).for_each(|child| remove_cgroup(child));
-    // The kernel keeps one that has processes.
+    // The error is ignored, because the kernel does not remove a cgroup that still has processes.
     drop(fs::remove_dir(path));
 }

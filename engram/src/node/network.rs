@@ -1,4 +1,4 @@
-//! The network of pods: a bridge with the node's range, and a route to the range of each other
+//! The pod network: a bridge with the node's pod range, and a route to the range of each other
 //! node.
 
 use std::fs;
@@ -17,14 +17,16 @@ use super::routes::{ClusterRanges, Routes};
 
 pub(super) const BRIDGE: &str = "engram0";
 pub(super) const CNI_FOLDER: &str = "/run/engram/cni";
-/// Where each node's CoreDNS listens. Compat: the usual address of Kubernetes' node-local DNS.
+/// The address on which each node's CoreDNS listens. Compat: this is the usual address of
+/// Kubernetes' node-local DNS.
 pub(super) const DNS_ADDRESS: &str = "169.254.20.10";
-/// Marks our routes. No routing daemon has this number.
+/// The routing protocol number that marks Engram's routes. No routing daemon uses this number.
 const PROTOCOL: &str = "proto 101";
-/// Without it, a Service's answers between two pods of one bridge are not translated back.
+/// The sysctl that passes bridged traffic through iptables. Without it, Service responses between
+/// two pods on one bridge are not translated back.
 const BRIDGE_FILTER: &str = "/proc/sys/net/bridge/bridge-nf-call-iptables";
 
-/// Makes the bridge and the address of DNS.
+/// Creates the bridge and adds the DNS address.
 pub(super) async fn prepare() -> Result<()> {
     if !Path::new(BRIDGE_FILTER).exists() {
         run_line("modprobe br_netfilter").await.context("the kernel lacks br_netfilter")?;
@@ -33,13 +35,14 @@ pub(super) async fn prepare() -> Result<()> {
         fs::write(setting, "1").with_context(|| format!("cannot set {setting}"))?;
     }
     if !has_bridge().await {
-        // Without an address of its own, a bridge changes its address as pods come and go.
+        // Without a fixed MAC address, a bridge changes its address as pods come and go.
         run_line(&format!("ip link add {BRIDGE} address 02:65:6e:67:72:00 up type bridge")).await?;
     }
     run_line(&format!("ip address replace {DNS_ADDRESS}/32 dev lo scope host")).await.map(drop)
 }
 
-/// Removes the bridge, the routes and the rules. Forwarding stays on: others may need it by now.
+/// Removes the bridge, the routes and the rules. IP forwarding stays enabled, because other
+/// programs may have come to depend on it.
 pub(super) async fn remove(host: &NodeHost) -> Result<()> {
     if host.flags.uses_ipvs() {
         run_line("kube-proxy --cleanup").await?;
@@ -56,7 +59,8 @@ async fn has_bridge() -> bool {
     run_line(&format!("ip link show {BRIDGE}")).await.is_ok()
 }
 
-/// Which addresses are where.
+/// The desired network configuration of this node: its pod range, the routes to other nodes and the
+/// Service range.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) struct PodNetwork {
     own: IpRange,
@@ -65,7 +69,8 @@ pub(super) struct PodNetwork {
 }
 
 impl PodNetwork {
-    /// None until this node has a range.
+    /// Computes the network configuration from the cluster's nodes. Returns `None` until this node
+    /// has a pod range.
     pub(super) fn of(
         host: &NodeHost,
         nodes: &[NodeSummary],
@@ -76,13 +81,15 @@ impl PodNetwork {
         Some(Self { own, routes, services: cluster.services })
     }
 
-    /// Makes the machine agree with it. *Errors*: a route that fails does not hold up the others.
+    /// Applies the configuration to the machine. *Errors*: if one route cannot be added, the other
+    /// routes are still added.
     pub(super) async fn apply(&self, host: &NodeHost) -> Result<()> {
         firewall::install(self.own, &self.routes.via.keys().copied().collect::<Vec<_>>()).await?;
-        // Order: with this file the node becomes ready.
+        // Order: writing the CNI configuration makes the node ready, so the firewall rules come
+        // first.
         let plugins = self.plugins(mtu(host.address).await?);
         write_private(&format!("{CNI_FOLDER}/engram.conflist"), &plugins.to_string())?;
-        // A request to an unused Service address must not leave by the default route.
+        // A request to an unused Service address must not leave through the default route.
         let mut wanted =
             vec![format!("{} dev {BRIDGE} scope link src {}", self.services, host.address)];
         wanted.extend(
@@ -120,11 +127,11 @@ impl PodNetwork {
     }
 }
 
-/// That of the interface with this address.
+/// Returns the MTU of the interface that has this address.
 async fn mtu(address: Ipv4Addr) -> Result<u64> {
     let text = run_line(&format!("ip address show to {address}/32")).await?;
     let mtu = text.split(' ').skip_while(|word| *word != "mtu").nth(1);
     let mtu: Option<u64> = mtu.and_then(|number| number.parse().ok());
-    // Loopback's is more than a bridge takes.
+    // Cap the MTU, because the loopback interface's MTU is higher than a bridge accepts.
     Ok(mtu.with_context(|| format!("the machine has lost its address {address}"))?.min(9000))
 }

@@ -1,4 +1,4 @@
-//! The programs of others that a node needs: found, or named as missing; and run.
+//! Finds and runs the external programs that a node needs, and reports any that are missing.
 
 use std::os::unix::fs::PermissionsExt as _;
 use std::path::{Path, PathBuf};
@@ -10,7 +10,7 @@ use tokio::process::Command;
 
 use super::flags::HostFlags;
 
-/// Programs, with the Debian packages that hold them.
+/// The required programs, each with the Debian package that provides it.
 const PACKAGES: [(&str, &str); 10] = [
     ("containerd", "containerd"),
     ("ctr", "containerd"),
@@ -23,11 +23,12 @@ const PACKAGES: [(&str, &str); 10] = [
     ("umount", "mount"),
     ("tar", "tar"),
 ];
-/// Debian does not have these.
+/// The required programs that Debian does not package, each with the release to install.
 const RELEASES: [(&str, &str); 3] =
     [("kubelet", "kubelet 1.37"), ("kube-proxy", "kube-proxy 1.37"), ("coredns", "coredns")];
 
-/// *Errors*: one line with everything that is missing.
+/// Checks that the machine has everything needed to run containers. *Errors*: one line that lists
+/// everything that is missing.
 pub(super) fn check(flags: &HostFlags) -> Result<()> {
     let missing = |table: &[(&str, &'static str)]| -> Vec<&'static str> {
         table.iter().filter(|(program, _)| find(program).is_none()).map(|row| row.1).collect()
@@ -63,7 +64,7 @@ pub(super) fn find(program: &str) -> Option<PathBuf> {
     std::env::split_paths(&std::env::var_os("PATH")?).map(|it| it.join(program)).find(is_program)
 }
 
-/// The folder with the CNI plugins.
+/// Returns the directory that contains the CNI plugins.
 pub(super) fn network_plugins() -> Option<&'static str> {
     let plugins = ["bridge", "host-local", "loopback", "portmap"];
     ["/opt/cni/bin", "/usr/lib/cni", "/usr/libexec/cni"]
@@ -71,19 +72,20 @@ pub(super) fn network_plugins() -> Option<&'static str> {
         .find(|folder| plugins.iter().all(|plugin| Path::new(folder).join(plugin).exists()))
 }
 
-/// Runs a command whose words hold no spaces, and returns its output.
+/// Runs a command line that is split at spaces, without quoting, and returns its output.
 pub(super) async fn run_line(line: &str) -> Result<String> {
     run(&line.split(' ').collect::<Vec<_>>(), "").await
 }
 
-/// Runs a program to its end, and returns its output. *Errors*: its own message.
+/// Runs a program to completion, and returns its output. *Errors*: the program's own error message.
 pub(super) async fn run(words: &[&str], input: &str) -> Result<String> {
     let mut command = Command::new(words[0]);
     command.args(&words[1..]).stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped());
     let child = command.process_group(0).kill_on_drop(true).spawn();
     let mut child = child.with_context(|| format!("cannot run {}", words[0]))?;
     if let Some(mut stdin) = child.stdin.take() {
-        // A program that does not read its input says why.
+        // A write error is ignored, because a program that does not read its input reports the
+        // reason itself.
         drop(stdin.write_all(input.as_bytes()).await);
     }
     let output = child.wait_with_output().await?;

@@ -1,4 +1,4 @@
-//! Chooses the pod ranges of other nodes that this node routes.
+//! Chooses the pod ranges of other nodes to which this node adds routes.
 //!
 //! A node can write its own `spec.podCIDRs`. Invariant: by doing so it cannot attract the traffic
 //! for an address outside the cluster's pod range, for a Service, or for the pods of an older node.
@@ -9,14 +9,14 @@ use std::net::{IpAddr, Ipv4Addr};
 use controllers::joining::NodeSummary;
 use controllers::network::ip_range::IpRange;
 
-/// Where the cluster does not publish its pod range, it is assumed to lie within the range of this
-/// prefix around the node's own.
+/// The prefix length of the pod range that is assumed around the node's own range if the cluster
+/// does not publish one.
 const ASSUMED_PREFIX: u32 = 8;
 
 /// The cluster's address ranges.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct ClusterRanges {
-    /// `None` if the cluster does not publish it.
+    /// The cluster's pod range, or `None` if the cluster does not publish it.
     pub(super) pods: Option<IpRange>,
     pub(super) services: IpRange,
 }
@@ -24,14 +24,14 @@ pub(super) struct ClusterRanges {
 /// The routes to the pods of other nodes.
 #[derive(Debug, Default, PartialEq, Eq)]
 pub(super) struct Routes {
-    /// The node's address for each range. No two ranges overlap.
+    /// The address of the node that owns each range. No two ranges overlap.
     pub(super) via: BTreeMap<IpRange, Ipv4Addr>,
     /// A message for each range that is not routed.
     pub(super) rejected: Vec<String>,
 }
 
 impl Routes {
-    /// Chooses the routes of the node with this name, address and pod range.
+    /// Chooses the routes for the node with this name, address and pod range.
     pub(super) fn choose(
         (name, address, own): (&str, Ipv4Addr, IpRange),
         nodes: &[NodeSummary],
@@ -42,11 +42,12 @@ impl Routes {
         let mut others: Vec<&NodeSummary> = nodes.iter().filter(|it| it.name != name).collect();
         others.sort_by_key(|node| (node.created_at, &node.name));
         let mut routes = Self::default();
-        // A node keeps its range while it reports no address.
+        // A node's range counts as taken even while the node reports no address.
         let mut taken = BTreeSet::new();
         for node in others {
             let Some(range) = node.pod_range else { continue };
-            // The taken ranges are disjoint, so only the neighbours in their order can overlap.
+            // The taken ranges are disjoint, so only the two neighbours in sort order can overlap a
+            // new range.
             let neighbours = taken.range(..range).next_back().into_iter();
             let mut used = reserved.iter().chain(neighbours).chain(taken.range(range..).next());
             let fault = match used.find(|it| it.contains(range) || range.contains(**it)) {
@@ -74,7 +75,8 @@ mod tests {
         text.parse().unwrap()
     }
 
-    /// Returns the routes of a node whose cluster has an old node and a new one with this range.
+    /// Returns the routes for a cluster with an old node, and a new node that claims the range
+    /// `claimed`.
     fn routes(pods: Option<&str>, claimed: &str) -> Routes {
         let node = |name: &str, created_at: i64, last_byte: u8, pods: &str| NodeSummary {
             name: name.to_owned(),

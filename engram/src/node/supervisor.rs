@@ -1,7 +1,7 @@
-//! Keeps programs running: one that ends is reported, and started again after a growing pause.
+//! Supervises programs: a program that exits is reported and restarted with exponential backoff.
 //!
-//! Invariants: a program ends when this process does; its log is bounded, and a full disk does not
-//! block it.
+//! Invariants: a supervised program exits when this process does; its log is bounded in size, and a
+//! full disk does not block the program.
 
 use std::io::{BufRead as _, BufReader, PipeReader, Read as _, Write as _};
 use std::path::Path;
@@ -34,9 +34,10 @@ const ROTATION: LogRotation = LogRotation {
     compress: false,
 };
 
-/// Programs that are stopped together.
+/// A group of supervised programs that are stopped together.
 pub(super) struct Supervisor {
-    /// A sentence for each program that ended by itself. When it is full, only the log has it.
+    /// The channel that gets a message for each program that exits on its own. If the channel is
+    /// full, the exit is only logged.
     exits: mpsc::Sender<String>,
     shutdown: CancellationToken,
     tasks: Vec<JoinHandle<()>>,
@@ -72,13 +73,15 @@ impl Supervisor {
     pub(super) async fn stop(self) {
         self.shutdown.cancel();
         for task in self.tasks {
-            // A task that panicked has dropped its program, which kills it.
+            // A join error is ignored: a task that panicked has dropped its child process, which
+            // kills the process.
             drop(task.await);
         }
     }
 }
 
-/// How the program ended; none if it was stopped.
+/// Runs the program once. Returns a description of how it exited, or `None` if `shutdown` stopped
+/// it.
 async fn run_once(
     words: &[String],
     log: &str,
@@ -107,7 +110,7 @@ fn spawn(words: &[String]) -> Result<(Child, PipeReader)> {
     let mut command = Command::new("setpriv");
     command.args(["--pdeathsig", "KILL"]).args(words);
     command.env_remove(notify::SOCKET_VARIABLE).env_remove("ENGRAM_JOIN_TOKEN");
-    // containerd may need a proxy to pull images. The others only talk to the cluster.
+    // containerd may need a proxy to pull images. The other programs only talk to the cluster.
     if words[0] != "containerd" {
         command.env("NO_PROXY", "*");
     }
@@ -116,7 +119,8 @@ fn spawn(words: &[String]) -> Result<(Child, PipeReader)> {
     Ok((command.process_group(0).kill_on_drop(true).spawn()?, reader))
 }
 
-/// Returns the last line that is not part of a usage text.
+/// Copies a program's output to its log file, and returns the last line that is not part of a usage
+/// text.
 fn copy_lines(output: PipeReader, mut file: Option<LogFile>) -> String {
     let (mut output, mut line, mut last) = (BufReader::new(output), Vec::new(), Vec::new());
     while output.by_ref().take(LINE_BYTES_MAX).read_until(b'\n', &mut line).is_ok_and(|it| it > 0) {
@@ -131,7 +135,7 @@ fn copy_lines(output: PipeReader, mut file: Option<LogFile>) -> String {
 
 pub(super) fn send_signal(pid: u32, signal: Signal) {
     if let Some(pid) = i32::try_from(pid).ok().and_then(Pid::from_raw) {
-        // It may have ended a moment ago.
+        // The error is ignored, because the process may have just exited.
         let _ = kill_process(pid, signal);
     }
 }

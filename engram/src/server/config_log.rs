@@ -1,7 +1,7 @@
 //! Logs a member's whole configuration in etcd's format.
 //!
-//! Compat: etcd's keys in etcd's order; settings without effect here are logged as given. Ours come
-//! last.
+//! Compat: the keys and their order are etcd's, and Engram's own keys come last. Settings that have
+//! no effect in Engram are logged as given.
 
 use std::time::Duration;
 
@@ -14,7 +14,7 @@ use crate::help;
 
 type Pairs = Vec<(&'static str, Value)>;
 
-/// Logs it, before consensus starts.
+/// Logs the member's configuration. Called before consensus starts.
 pub(crate) fn say(config: &ServerConfig, is_initialized: bool) {
     let parts = [
         program(),
@@ -26,7 +26,8 @@ pub(crate) fn say(config: &ServerConfig, is_initialized: bool) {
         last(config),
     ];
     let pairs: Pairs = parts.into_iter().flatten().collect();
-    // More than one macro could hold in a readable way: the log takes them apart again.
+    // There are too many fields for one readable macro call, so they are passed as JSON, which the
+    // log formatter expands into fields.
     tracing::info!(pairs = json!(pairs).to_string(), "starting an etcd server");
 }
 
@@ -79,7 +80,7 @@ fn addresses(config: &ServerConfig) -> Pairs {
 }
 
 fn cluster(config: &ServerConfig, is_initialized: bool) -> Pairs {
-    // A member with data does not look at them.
+    // A member that already has data ignores the initial cluster.
     let founders = if is_initialized { String::new() } else { config.initial_cluster.to_string() };
     vec![
         ("initial-cluster", json!(founders)),
@@ -97,7 +98,7 @@ fn upkeep(config: &ServerConfig) -> Pairs {
     let retention = match config.auto_compaction {
         AutoCompaction::Off => Duration::ZERO,
         AutoCompaction::Periodic(age) => age,
-        // Compat: etcd has them in a duration, as nanoseconds.
+        // Compat: etcd stores the number of revisions in a duration, as nanoseconds.
         AutoCompaction::Revisions(count) => Duration::from_nanos(count.unsigned_abs()),
     };
     let retention = duration::print_unsigned(retention);

@@ -1,11 +1,12 @@
-//! A member's data directory: made private, locked, laid out.
+//! Creates and locks a member's data directory, which only its owner can access, and defines its
+//! layout.
 //!
 //! ```text
 //! <data-dir>/LOCK              held while a member runs
 //! <data-dir>/member/state/     generations of the state
-//! <data-dir>/member/raft/      the Raft log, unless --wal-dir names another place
-//! <data-dir>/member/snapshots/ checkpoints while they are sent
-//! <data-dir>/member/discovered the founding members, if they were found by discovery
+//! <data-dir>/member/raft/      the Raft log, unless --wal-dir is set
+//! <data-dir>/member/snapshots/ checkpoints that are being sent
+//! <data-dir>/member/discovered the initial members, if they were found by discovery
 //! ```
 
 use std::fs::{self, DirBuilder, File, TryLockError};
@@ -15,20 +16,20 @@ use std::path::{Path, PathBuf};
 
 use anyhow::{Context as _, Result, bail};
 
-/// The file of the founding members.
+/// The name of the file that records the initial members found by discovery.
 const DISCOVERED: &str = "discovered";
 
-/// A data directory that is ours until this is dropped.
+/// A data directory that this process has locked. Dropping the value releases the lock.
 #[derive(Debug)]
 pub(crate) struct DataDir {
     member: PathBuf,
-    /// Held for its lock.
+    /// The open lock file, which is kept only to hold the lock.
     _lock: File,
 }
 
 impl DataDir {
-    /// Makes and locks the directory. *Errors*: it cannot be made, another process has it, or it is
-    /// etcd's; nothing is written then.
+    /// Creates and locks the data directory. *Errors*: the directory cannot be created, another
+    /// process has locked it, or it belongs to etcd; no data is written in these cases.
     pub(crate) fn open(path: &Path) -> Result<Self> {
         let shown = path.display();
         refuse_etcds(path)?;
@@ -39,13 +40,13 @@ impl DataDir {
         Ok(DataDir { member, _lock: lock })
     }
 
-    /// Whether a member has lived here before.
+    /// Returns whether a member has run in this directory before.
     pub(crate) fn is_initialized(&self) -> bool {
         self.state().exists()
     }
 
-    /// The founding members that were found through another store, as `--initial-cluster` has
-    /// them; `None` when none were looked for.
+    /// Returns the initial members that a discovery service provided, in the format of
+    /// `--initial-cluster`, or `None` if discovery was not used.
     pub(crate) fn discovered(&self) -> Result<Option<String>> {
         let path = self.member.join(DISCOVERED);
         match fs::read_to_string(&path) {
@@ -55,7 +56,8 @@ impl DataDir {
         }
     }
 
-    /// Keeps them. *Durability*: on return they are there after a power cut, whole.
+    /// Saves the initial members that discovery found. *Durability*: on return the complete file
+    /// survives a power failure.
     pub(crate) fn keep_discovered(&self, members: &str) -> Result<()> {
         let (path, new) = (self.member.join(DISCOVERED), self.member.join("discovered.new"));
         let write = || {
@@ -76,7 +78,8 @@ impl DataDir {
         self.member.join("raft")
     }
 
-    /// The directory of snapshots under way, emptied: what is in it belongs to a past process.
+    /// Empties and returns the directory for snapshots in transit. Any existing content was left by
+    /// an earlier process.
     pub(crate) fn fresh_snapshots(&self) -> Result<PathBuf> {
         let path = self.member.join("snapshots");
         if path.exists() {
@@ -88,18 +91,19 @@ impl DataDir {
     }
 }
 
-/// Whether a member lives there, of ours or of etcd.
+/// Returns whether the directory holds the data of an Engram or etcd member.
 pub(crate) fn is_somebodys(path: &Path) -> bool {
     path.join("member/state").exists() || is_etcds(path)
 }
 
-/// Whether an etcd lived there, and no member of ours.
+/// Returns whether the directory holds etcd's data and no Engram state.
 pub(crate) fn is_etcds(path: &Path) -> bool {
     let member = path.join("member");
     member.join("snap/db").exists() && !member.join("state").exists()
 }
 
-/// Otherwise, replacing only the binary would start an empty store beside etcd's data.
+/// Rejects a data directory of etcd. Otherwise, replacing only the binary would start an empty
+/// store next to etcd's data.
 fn refuse_etcds(path: &Path) -> Result<()> {
     if is_etcds(path) {
         let shown = path.display();
@@ -111,7 +115,7 @@ fn refuse_etcds(path: &Path) -> Result<()> {
     Ok(())
 }
 
-/// Keeps other members and tools out of a data directory while it lives.
+/// Locks a data directory against other members and tools until the returned file is dropped.
 pub(crate) fn lock(path: &Path) -> Result<File> {
     let shown = path.display();
     // This fails if the directory is not writable.

@@ -1,7 +1,7 @@
-//! Finds the founding members: from flags, a discovery service or DNS.
+//! Determines the initial members of a cluster, from flags, a discovery service or DNS.
 //!
-//! Invariant: this is decided once, at the first start. Afterwards only the data directory counts,
-//! not the flags or the discovery service.
+//! Invariant: the initial members are determined once, at the first start. After that the data
+//! directory is authoritative, not the flags or the discovery service.
 
 use anyhow::{Context as _, Result};
 use server::config::{InitialCluster, ServerConfig};
@@ -9,8 +9,8 @@ use server::config::{InitialCluster, ServerConfig};
 use super::data_dir::{self, DataDir};
 use crate::system::dns;
 
-/// Refuses flags with which no cluster can be founded or joined, where no member lives yet. Nothing
-/// has been made then. Members that a domain names stand in `config` afterwards.
+/// For a new member, rejects flags with which it could neither bootstrap nor join a cluster, before
+/// any file is created. Members discovered through DNS are stored in `config`.
 pub(crate) async fn check(config: &mut ServerConfig) -> Result<()> {
     if !data_dir::is_somebodys(&config.data_dir) {
         server::discover_by_domain(config, dns::find_servers).await?;
@@ -19,9 +19,9 @@ pub(crate) async fn check(config: &mut ServerConfig) -> Result<()> {
     Ok(())
 }
 
-/// Makes `config` name all founding members.
+/// Fills in the initial members in `config`, from the data directory or by discovery.
 ///
-/// *Errors*: they cannot be discovered.
+/// *Errors*: the members cannot be discovered.
 pub(crate) async fn settle(config: &mut ServerConfig, data_dir: &DataDir) -> Result<()> {
     let (is_initialized, is_discovered) = (data_dir.is_initialized(), config.discovery.is_some());
     if is_initialized && is_discovered {
@@ -55,7 +55,8 @@ async fn discover(config: &mut ServerConfig, data_dir: &DataDir) -> Result<()> {
     data_dir.keep_discovered(&config.initial_cluster.to_string())
 }
 
-/// An existing member's flags may list other founders, or none; it then lists only itself.
+/// Resets the initial cluster to this member alone if the flags do not list it. An existing
+/// member's flags may list other initial members, or none.
 fn forget_old_founders(config: &mut ServerConfig) {
     let founders = &config.initial_cluster.members;
     if !founders.iter().any(|member| member.name == config.name) {

@@ -1,5 +1,5 @@
-//! The lines that a member logs when it starts and ends, in etcd's words: operators search for
-//! them.
+//! The lines that a member logs at startup and shutdown. They use etcd's wording, because operators
+//! search for them.
 
 use server::Member;
 use server::config::{Endpoint, ServerConfig};
@@ -11,7 +11,7 @@ fn texts(urls: &[Endpoint]) -> Vec<&str> {
     urls.iter().map(|url| url.text.as_str()).collect()
 }
 
-/// Before consensus starts.
+/// Logs the listeners and the configuration, before consensus starts.
 pub(crate) fn starting(config: &ServerConfig, data_dir: &DataDir) {
     if config.sockets.reuse_port || config.is_on("socket-reuse-address") {
         tracing::info!(
@@ -40,7 +40,8 @@ pub(crate) fn starting(config: &ServerConfig, data_dir: &DataDir) {
     }
 }
 
-/// A browser cannot open a unix socket, and has no client certificate unless it was given one.
+/// Returns whether any web page can send requests to the client port. A browser cannot open a unix
+/// socket, and has no client certificate unless it was given one.
 fn is_open_to_web_pages(config: &ServerConfig) -> bool {
     let allows_all = config.cors.iter().chain(&config.host_whitelist).any(|entry| entry == "*");
     let needs_certificate = |url: &Endpoint| url.is_secure() && config.tls.clients.client_cert_auth;
@@ -49,7 +50,7 @@ fn is_open_to_web_pages(config: &ServerConfig) -> bool {
         && urls.any(|url| !url.is_unix() && !needs_certificate(url))
 }
 
-/// When clients are served.
+/// Logs that the member has started serving clients.
 pub(crate) fn serving(member: &Member) {
     let config = member.config();
     tracing::info!(
@@ -64,7 +65,7 @@ pub(crate) fn serving(member: &Member) {
     );
 }
 
-/// When the end begins.
+/// Logs that the member is beginning to shut down.
 pub(crate) fn closing(config: &ServerConfig) {
     tracing::info!(
         name = config.name,
@@ -75,7 +76,7 @@ pub(crate) fn closing(config: &ServerConfig) {
     );
 }
 
-/// The last line.
+/// Logs that the member has stopped. This is the last line of its log.
 pub(crate) fn closed(config: &ServerConfig) {
     tracing::info!(
         name = config.name,

@@ -1,4 +1,4 @@
-//! `engram server`: one member, configured by etcd's flags.
+//! `engram server`: runs one member, configured by etcd's flags.
 
 mod config_log;
 mod data_dir;
@@ -20,21 +20,22 @@ use crate::system::file_limit;
 use crate::system::machine::ThisMachine;
 use crate::{help, logging};
 
-/// By which name the program was called.
+/// The name under which the program was invoked.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum CalledAs {
-    /// `engram server`
+    /// Invoked as `engram server`.
     Engram,
-    /// `etcd`
+    /// Invoked as `etcd`.
     Etcd,
 }
 
-/// The exit code of words that cannot be read, as in etcd.
+/// The exit code for arguments that cannot be parsed, the same as in etcd.
 const UNREADABLE: u8 = 2;
-/// The exit code of what can be read and not be done, as in etcd.
+/// The exit code for a configuration that parses but cannot be used, the same as in etcd.
 const UNUSABLE: u8 = 1;
 
-/// Set by `engram dev` for its children: they end when their standard input does.
+/// The environment variable that `engram dev` sets for its child members, which makes them exit
+/// when their standard input closes.
 pub(crate) const PARENT_VARIABLE: &str = "ENGRAM_PARENT";
 
 /// Runs a member until it is stopped.
@@ -63,11 +64,12 @@ pub(crate) fn run(words: impl Iterator<Item = OsString>, called: CalledAs) -> Ex
     }
 }
 
-/// Says why a configuration is not taken. Compat: etcd's line and codes.
+/// Reports why a configuration was rejected. Compat: the log message and the exit codes are etcd's.
 fn refuse(error: &ConfigError, called: CalledAs) -> ExitCode {
     if error.unusable && called == CalledAs::Etcd {
         let outputs = ["default".to_owned()];
-        // There is no configuration that could say another level or output.
+        // Use the default log level and output, because there is no valid configuration to take
+        // them from.
         drop(logging::start("info", config::LogFormat::Json, &outputs));
         tracing::warn!(error = error.text, "failed to verify flags");
         return ExitCode::from(UNUSABLE);

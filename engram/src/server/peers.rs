@@ -1,4 +1,4 @@
-//! The listener for peers, on the runtime of consensus.
+//! The listener for peer traffic, which runs on the consensus runtime.
 
 use std::io;
 use std::sync::Arc;
@@ -11,15 +11,15 @@ use tokio::task::JoinHandle;
 
 use crate::system::file_limit;
 
-/// The listener for peers, until it is stopped or dropped.
+/// The running peer listener. It serves until it is stopped or dropped.
 pub(crate) struct Peers {
     stop: oneshot::Sender<()>,
     serving: JoinHandle<io::Result<()>>,
 }
 
 impl Peers {
-    /// Begins to answer peers. Consensus has checked with them before that no other member has our
-    /// id.
+    /// Starts serving peer requests. By this point the consensus layer has checked with the peers
+    /// that no other member has this member's ID.
     pub(crate) fn serve(
         member: &Member,
         ports: Vec<ReservedAddress>,
@@ -38,7 +38,7 @@ impl Peers {
         let (stop, stopped) = oneshot::channel();
         let handler = member.peer_handler();
         let serving = raft_transport::serve(incoming, handler, async {
-            // A dropped sender stops it as well.
+            // Dropping the sender also stops the listener.
             drop(stopped.await);
         });
         Ok(Peers { stop, serving: runtime.spawn(serving) })
@@ -47,7 +47,7 @@ impl Peers {
     /// Closes the listener and its connections.
     pub(crate) async fn stop(self) {
         drop(self.stop);
-        // Its runtime may be gone already, and the task with it.
+        // A join error is ignored, because the consensus runtime and its task may already be gone.
         drop(self.serving.await);
     }
 }

@@ -1,12 +1,13 @@
-//! A member that starts on a stopped etcd's data directory, when it may.
+//! Takes over a stopped etcd's data directory when a member starts on it with `--import-etcd-data`.
 //!
 //! ```text
-//! <data-dir>/member       etcd's, until ours is whole
-//! <data-dir>/member.new   ours, while it is made
-//! <data-dir>/member.etcd  etcd's, afterwards: the way back
+//! <data-dir>/member       etcd's files, until Engram's are complete
+//! <data-dir>/member.new   Engram's files, while they are written
+//! <data-dir>/member.etcd  etcd's files afterwards, kept for a rollback
 //! ```
 //!
-//! Invariant: whenever the process ends, the next start finds etcd's files whole, or ours.
+//! Invariant: wherever the process is interrupted, the next start finds a complete set of either
+//! etcd's or Engram's files.
 
 use std::fs::{self, File};
 use std::path::{Path, PathBuf};
@@ -18,16 +19,18 @@ use server::config::ServerConfig;
 use super::data_dir;
 use super::wiring::STATES;
 
-/// Makes the data directory a member's of ours, if it is etcd's and that is allowed; or ends what
-/// an earlier start began.
+/// Converts an etcd data directory to Engram's format if the flag allows it, or completes a
+/// conversion that an earlier start began.
 ///
-/// *Errors*: etcd runs in it, its files are damaged, or its member is one of several.
+/// *Errors*: etcd is running in the directory, its files are corrupt, or its member is one of
+/// several.
 pub(crate) fn begin(config: &ServerConfig) -> Result<()> {
     let top = config.data_dir.as_path();
     let (member, new, aside) =
         (top.join("member"), top.join("member.new"), top.join("member.etcd"));
     let is_wanted = config.import_etcd_data && data_dir::is_etcds(top);
-    // Order: also without the flag. An empty store would begin beside the data otherwise.
+    // Order: an interrupted conversion is completed even without the flag. Otherwise an empty store
+    // would start next to the data.
     let is_half_done = !member.exists() && new.exists() && aside.exists();
     if !is_wanted && !is_half_done {
         return Ok(());
@@ -73,12 +76,13 @@ fn make(config: &ServerConfig, new: &Path) -> Result<()> {
     Ok(())
 }
 
-/// A log directory outside may have got its owner before an earlier try ended.
+/// Removes the identity file that an interrupted earlier attempt may have left in an external log
+/// directory.
 fn forget_unfinished(log: &PathBuf) {
     let names = fs::read_dir(log).into_iter().flatten().flatten().map(|entry| entry.file_name());
     let has_log = names.into_iter().any(|name| name.to_string_lossy().ends_with(".log"));
     if !has_log {
-        // What is not there need not be removed.
+        // The error is ignored, because the file may not exist.
         drop(fs::remove_file(log.join("identity")));
     }
 }

@@ -1,8 +1,9 @@
-//! Runs one member from its configuration to its shutdown: connects storage, log, peers and doors.
+//! Runs one member from its configuration to its shutdown, connecting storage, log, peers and
+//! listeners.
 //!
-//! Order of the start: data directory and its lock → ports → consensus → peers' listener → ready →
-//! clients' listener. Order of the shutdown: calls in flight finish, leadership is handed over, the
-//! state is flushed. What runs beside the member starts last and stops first.
+//! Order of the start: data directory and its lock → ports → consensus → peer listener → ready →
+//! client listener. Order of the shutdown: calls in flight finish, the leadership is transferred,
+//! the state is flushed. A sidecar starts last and stops first.
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -24,37 +25,40 @@ use super::{founding, lifecycle_log, take_over};
 use crate::system::signals::EndSignals;
 use crate::system::{file_limit, notify};
 
-/// What runs beside a member, from when its clients are served until before it stops.
+/// A component that runs alongside a member. It starts once the member serves clients, and stops
+/// before the member does.
 #[async_trait::async_trait]
 pub(crate) trait Sidecar: Send {
-    /// Called once, when clients are served; dropped when the member is to end meanwhile.
-    /// An error ends the member.
+    /// Starts the sidecar, once the member serves clients. The future is dropped if the member has
+    /// to stop in the meantime. An error stops the member.
     async fn start(&mut self, member: &Arc<Member>, began: Instant) -> Result<()>;
-    /// Called before the member stops.
+    /// Stops the sidecar. Called before the member stops.
     async fn stop(&mut self);
 }
 
-/// How one member lives in this process.
+/// The settings for running one member in this process.
 #[derive(Default)]
 pub(crate) struct MemberProcess {
-    /// Standard input belongs to a parent: when it ends, so does this process.
+    /// Whether standard input is a pipe from a parent process, in which case this process exits
+    /// when the pipe closes.
     pub(crate) has_parent: bool,
-    /// What runs beside it.
+    /// The sidecar that runs alongside the member, if any.
     pub(crate) beside: Option<Box<dyn Sidecar>>,
 }
 
-/// Threads for a member's own tasks and for metrics. Clients, consensus, the log and the engine
-/// have their own.
+/// The number of threads for a member's own tasks and for metrics. Clients, consensus, the log and
+/// the engine have their own threads.
 const MEMBER_THREADS: usize = 2;
-/// Compat: etcd's words, which operators look for.
+/// The error for a member that was removed from its cluster. Compat: this is etcd's message, which
+/// operators search for.
 const REMOVED: &str = "the member has been permanently removed from the cluster";
 const CONSENSUS_ENDED: &str = "consensus stopped unexpectedly";
 const FULL_DISK_ADVICE: &str = "enlarge the volume or free 64 MiB on it, and start the member \
     again; do not delete files in the data directory";
-/// How long reads that are under way in the blocking pool may hold the end up.
+/// How long reads in progress in the blocking pool may delay the shutdown.
 const LAST_READS: Duration = Duration::from_millis(100);
 
-/// How tools open a stopped member's state.
+/// The functions with which `engram util` opens a stopped member's state.
 pub(crate) const STATES: cluster_tools::util::States =
     cluster_tools::util::States { read: open_state, write: write_state };
 
@@ -62,13 +66,14 @@ fn write_state(directory: &Path) -> Result<Arc<dyn Engine>, StorageError> {
     store_rocks::RocksEngines::new(directory, store_rocks::RocksOptions::default()).open_current()
 }
 
-/// Opens a stopped member's state for reading alone, from its state directory.
+/// Opens a stopped member's state directory read-only.
 fn open_state(directory: &Path) -> Result<Arc<dyn Engine>, StorageError> {
     store_rocks::RocksEngines::new(directory, store_rocks::RocksOptions::default()).open_read_only()
 }
 
 impl MemberProcess {
-    /// Runs the member until a signal. *Errors*: it could not start, or its storage failed.
+    /// Runs the member until a signal arrives. *Errors*: the member could not start, or its storage
+    /// failed.
     pub(crate) fn run(mut self, config: ServerConfig) -> Result<()> {
         take_over::begin(&config)?;
         let runtime = tokio::runtime::Builder::new_multi_thread()
@@ -121,7 +126,8 @@ impl MemberProcess {
         ended.map(drop)
     }
 
-    /// Opens the doors one after the other and waits for the reason to close them.
+    /// Starts the listeners one after the other, then waits for a reason to shut down and returns
+    /// it.
     async fn serve(
         &mut self,
         member: &Arc<Member>,
@@ -138,7 +144,8 @@ impl MemberProcess {
         doors.spawn(server::serve_metrics(Arc::clone(member), metrics));
         tokio::select! {
             ready = member.ready() => if let Err(error) = ready {
-                // A failed disk ends consensus first: that is the reason, not what it led to.
+                // A disk failure stops consensus first, so report that root cause rather than the
+                // resulting error.
                 let failed = member.consensus().failure();
                 return Err(failed.map_or_else(|| error.into(), ended_by_itself))
                     .context("the member did not get ready");
@@ -224,8 +231,8 @@ fn measure_volume(path: &Path) -> std::io::Result<VolumeSpace> {
     Ok(VolumeSpace { size_bytes: bytes(volume.f_blocks), available_bytes: bytes(volume.f_bavail) })
 }
 
-/// Adds the next step to an error that a full disk or damaged files caused. RocksDB and the Raft
-/// library pass the cause on as text only.
+/// Adds advice on the next step to an error that a full disk or damaged files caused. The cause is
+/// matched by text, because RocksDB and the Raft library pass it on only as text.
 fn with_advice(error: anyhow::Error) -> anyhow::Error {
     let text = format!("{error:#}");
     if ["No space left on device", "Disk quota exceeded"].iter().any(|cause| text.contains(cause)) {
@@ -237,14 +244,15 @@ fn with_advice(error: anyhow::Error) -> anyhow::Error {
     }
 }
 
-/// The files of the Raft log.
+/// Opens the directory of the Raft log.
 fn log_files(directory: PathBuf) -> Result<Arc<dyn raft::log::LogFiles>> {
     let shown = directory.display().to_string();
     let files = raft::log::RealLogFiles::open(&directory);
     Ok(Arc::new(files.with_context(|| format!("cannot open the log directory {shown}"))?))
 }
 
-/// The ports of a member, taken before anything else is touched, and their TLS.
+/// A member's ports, which are reserved before anything else is touched, and their TLS
+/// configuration.
 struct Ports {
     clients: Vec<ReservedAddress>,
     http: Vec<ReservedAddress>,
@@ -266,7 +274,7 @@ impl Ports {
         if config.admits_only_owner {
             let filter = Arc::new(OwnerFilter::new());
             filter.probe()?;
-            // A metrics listener serves no keys, and stays open.
+            // The metrics listener serves no keys, so it stays open to all users.
             for port in
                 [&mut ports.clients, &mut ports.http, &mut ports.peers].into_iter().flatten()
             {
@@ -298,7 +306,8 @@ fn joined(urls: &[Endpoint]) -> String {
     urls.iter().map(|url| url.text.as_str()).collect::<Vec<_>>().join(",")
 }
 
-/// Waits for a signal, the parent's end, the end of consensus or this member's removal.
+/// Waits for a reason to shut down: a signal, the parent's exit, a stop of consensus, or this
+/// member's removal.
 async fn reason_to_end(
     member: &Member,
     has_parent: bool,
@@ -328,11 +337,11 @@ async fn parent_ends(has_parent: bool) {
         return std::future::pending().await;
     }
     let (sender, ended) = tokio::sync::oneshot::channel::<()>();
-    // A detached thread, because a read of standard input cannot be cancelled.
+    // Read on a detached thread, because a read of standard input cannot be cancelled.
     std::thread::spawn(move || {
         drop(std::io::copy(&mut std::io::stdin(), &mut std::io::sink()));
         drop(sender);
     });
-    // The channel closes when standard input ends.
+    // The channel closes when standard input reaches its end.
     drop(ended.await);
 }

@@ -1,13 +1,13 @@
-//! Finds servers by the SRV records of a domain, as the machine's name servers know them.
+//! Finds servers through a domain's SRV records, using the machine's DNS resolver.
 //!
 //! ```text
 //! _etcd-server._tcp.example.com  SRV  <priority> <weight> <port> <host>
 //! ```
 //!
-//! Invariant: a host is made of letters, digits, `-`, `_` and dots, so that it can stand in a URL
-//! and in a list.
+//! Invariant: a returned host contains only letters, digits, `-`, `_` and dots, so that it is safe
+//! in a URL and in a comma-separated list.
 //!
-//! *Source*: RFC 2782; what errors say: Go. Must not know: what the servers are.
+//! *Source*: RFC 2782; the error messages follow Go's. Must not know: what the servers are.
 
 use std::cmp::Reverse;
 
@@ -17,13 +17,13 @@ use hickory_resolver::net::NetError;
 use hickory_resolver::proto::rr::RData;
 use hickory_resolver::proto::rr::rdata::SRV;
 
-/// A server that a domain names: its host, without the dot at the end, and its port.
+/// A server from an SRV record: its host name without the trailing dot, and its port.
 type Server = (String, u16);
 
-/// The servers of a service that a domain has, over TCP: `etcd-server` of `example.com`. Those of
-/// the lowest priority come first, then those of the greatest weight.
+/// Looks up the servers of a TCP service in a domain, such as `etcd-server` in `example.com`. They
+/// are sorted by ascending priority, then by descending weight.
 ///
-/// *Errors*: a message, also if no server is found.
+/// *Errors*: a message if the lookup fails or finds no record.
 pub(crate) fn find_servers(
     service: String,
     domain: String,

@@ -1,14 +1,14 @@
-//! How many files and connections this process may have open.
+//! The limits on open files and connections for this process.
 
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 
-/// Files that are no connections: the store's, the log's, peers'. *Source*: etcd keeps 150; a
-/// RocksDB has more of them.
+/// The number of file descriptors reserved for the store, the log and peers, rather than for
+/// clients. *Source*: etcd reserves 150; RocksDB needs more.
 const FILES_RESERVED: u64 = 1024;
-/// What is left for clients however few files are allowed.
+/// The minimum limit on client connections, however low the file limit is.
 const CONNECTIONS_MIN: u64 = 64;
 
-/// Lets this process open as many files as the system lets it ask for, as Go does at its start.
+/// Raises the soft limit on open files to the hard limit, as Go programs do at startup.
 pub(crate) fn raise() {
     let limit = getrlimit(Resource::Nofile);
     if limit.current < limit.maximum {
@@ -19,7 +19,8 @@ pub(crate) fn raise() {
     }
 }
 
-/// The most connections of one listener. *Source*: etcd limits each listener so.
+/// Returns the maximum number of connections for one listener. *Source*: etcd limits each listener
+/// in the same way.
 pub(crate) fn connections_max() -> usize {
     let Some(files) = getrlimit(Resource::Nofile).current else { return usize::MAX };
     let reserved = FILES_RESERVED.min(files / 2);
@@ -27,16 +28,17 @@ pub(crate) fn connections_max() -> usize {
     usize::try_from(connections).unwrap_or(usize::MAX)
 }
 
-/// The limit on peer connections. A member needs few, and strangers on this port must not use up
-/// the file descriptors that clients need.
+/// The maximum number of peer connections. A member needs only a few, and unknown clients on the
+/// peer port must not use up the file descriptors that real clients need.
 const PEER_CONNECTIONS_MAX: u64 = 512;
-/// What is left for peers however few files are allowed: a few for each of six others.
+/// The minimum limit on peer connections, however low the file limit is: a few for each of six
+/// other members.
 const PEER_CONNECTIONS_MIN: u64 = 24;
 
-/// The most connections of the peers' listener.
+/// Returns the maximum number of connections for the peer listener.
 ///
-/// Order: a part of the files that is small enough for clients, peers and the store together: a
-/// store that cannot open a file stops its member.
+/// Order: peers get a share of the file limit that is small enough to leave descriptors for clients
+/// and the store, because a store that cannot open a file stops its member.
 pub(crate) fn peer_connections_max() -> usize {
     let Some(files) = getrlimit(Resource::Nofile).current else {
         return usize::try_from(PEER_CONNECTIONS_MAX).unwrap_or(usize::MAX);

@@ -1,4 +1,5 @@
-//! What the configuration asks of this machine: the text of its file, and the machine's address.
+//! Gives the configuration parser access to this machine: the configuration file's contents and the
+//! machine's address.
 
 use std::fs::File;
 use std::io::{self, Read as _};
@@ -9,14 +10,15 @@ use server::config::{ConfigError, FILE_BYTES_MAX, Machine};
 /// The machine that this process runs on.
 pub(crate) struct ThisMachine;
 
-/// Addresses reserved for documentation: no host has them, so they take the default route.
+/// Target addresses for finding the default route. They are reserved for documentation, so no host
+/// has them.
 const ANYWHERE: [IpAddr; 2] = [
     IpAddr::V4(Ipv4Addr::new(192, 0, 2, 1)),
     IpAddr::V6(Ipv6Addr::new(0x2001, 0xdb8, 0, 0, 0, 0, 0, 1)),
 ];
 
 impl Machine for ThisMachine {
-    /// *Errors*: Go's texts.
+    /// Reads a configuration file. *Errors*: the messages match Go's.
     fn file(&self, path: &str) -> Result<Vec<u8>, ConfigError> {
         let unusable =
             |why: &str| ConfigError { text: format!("open {path}: {why}"), unusable: true };
@@ -39,8 +41,8 @@ impl Machine for ThisMachine {
     }
 }
 
-/// The address that others see: the one this machine sends from by its default route. One of IPv4
-/// comes first.
+/// Returns the address at which others see this machine: the source address of its default route.
+/// IPv4 is preferred.
 pub(crate) fn address() -> Option<IpAddr> {
     ANYWHERE.into_iter().find_map(|target| {
         let any: IpAddr = match target {
@@ -48,7 +50,8 @@ pub(crate) fn address() -> Option<IpAddr> {
             IpAddr::V6(_) => Ipv6Addr::UNSPECIFIED.into(),
         };
         let socket = UdpSocket::bind(SocketAddr::new(any, 0)).ok()?;
-        // Nothing is sent: the system only chooses a route, and the address to send from.
+        // Connecting a UDP socket sends nothing: the kernel only selects a route and a source
+        // address.
         socket.connect(SocketAddr::new(target, 9)).ok()?;
         let address = socket.local_addr().ok()?.ip();
         (!address.is_loopback() && !address.is_unspecified()).then_some(address)

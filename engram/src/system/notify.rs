@@ -1,4 +1,5 @@
-//! The word for which `Type=notify` units of systemd wait before they count as started.
+//! Sends the readiness notification that systemd waits for before a `Type=notify` unit counts as
+//! started.
 
 use std::ffi::OsStr;
 use std::io;
@@ -6,10 +7,11 @@ use std::os::linux::net::SocketAddrExt as _;
 use std::os::unix::ffi::OsStrExt as _;
 use std::os::unix::net::{SocketAddr, UnixDatagram};
 
-/// The variable that names systemd's socket.
+/// The environment variable that holds the address of systemd's notification socket.
 pub(crate) const SOCKET_VARIABLE: &str = "NOTIFY_SOCKET";
 
-/// Notifies systemd of readiness, if its variable is set. Compat: etcd's log lines.
+/// Notifies systemd of readiness, if its socket variable is set. Compat: the log messages are
+/// etcd's.
 pub(crate) fn ready() {
     tracing::info!("notifying init daemon");
     let socket = std::env::var_os(SOCKET_VARIABLE).filter(|socket| !socket.is_empty());
@@ -19,7 +21,8 @@ pub(crate) fn ready() {
     }
 }
 
-/// A name that begins with `@` is an abstract socket, not a file.
+/// Sends a datagram to a unix socket. A name that starts with `@` is an abstract socket, not a
+/// file.
 fn send(socket: &OsStr, word: &[u8]) -> io::Result<()> {
     let address = match socket.as_bytes() {
         [b'@', name @ ..] => SocketAddr::from_abstract_name(name)?,

@@ -1,7 +1,8 @@
-//! Signals from the system or the user that ask this process to stop.
+//! Handles the signals that request this process to stop.
 //!
-//! Compat: signals that do not stop a Go program, such as `SIGUSR1`, do not stop this one; `SIGHUP`
-//! counts only if it was not disabled, for example by `nohup`.
+//! Compat: signals that do not stop a Go program, such as `SIGUSR1`, do not stop this process
+//! either; `SIGHUP` stops it only if that signal was not ignored at startup, for example by
+//! `nohup`.
 
 use std::time::{Duration, Instant};
 
@@ -9,7 +10,7 @@ use anyhow::Result;
 use rustix::process::Signal as Number;
 use tokio::signal::unix::{Signal, SignalKind, signal};
 
-/// What ends a process by the system's default, and no program of Go.
+/// The signals that terminate a process by default, but that Go programs ignore.
 const PASSED_OVER: [Number; 8] = [
     Number::USR1,
     Number::USR2,
@@ -21,11 +22,12 @@ const PASSED_OVER: [Number; 8] = [
     Number::POWER,
 ];
 
-/// A second Ctrl-C after this time is deliberate. An earlier signal is a duplicate: the terminal
-/// signals the whole group, and a shell or init also forwards it to its child.
+/// The time within which a second signal is treated as a duplicate of the first: the terminal
+/// signals the whole group, and a shell or init also forwards the signal to its child. A later
+/// Ctrl-C is deliberate.
 const ONE_WISH: Duration = Duration::from_secs(1);
 
-/// SIGINT, SIGTERM and SIGHUP.
+/// The listeners for the shutdown signals SIGINT, SIGTERM and SIGHUP.
 pub(crate) struct EndSignals {
     interrupt: Signal,
     terminate: Signal,
@@ -34,10 +36,11 @@ pub(crate) struct EndSignals {
 }
 
 impl EndSignals {
-    /// Takes the signals over from their default. Must be called on a tokio runtime.
+    /// Installs the signal handlers. Must be called on a tokio runtime.
     pub(crate) fn new() -> std::io::Result<Self> {
         for number in PASSED_OVER {
-            // Once taken over a signal never does again what it does by default.
+            // Once a handler is installed, the signal's default action stays disabled even after
+            // the listener is dropped.
             drop(signal(SignalKind::from_raw(number.as_raw()))?);
         }
         Ok(EndSignals {
@@ -51,7 +54,7 @@ impl EndSignals {
         })
     }
 
-    /// Waits for the next one and names it as Go does.
+    /// Waits for the next shutdown signal, and returns Go's name for it.
     pub(crate) async fn next(&mut self) -> &'static str {
         let hang_up = async {
             match &mut self.hang_up {
@@ -68,7 +71,8 @@ impl EndSignals {
         name
     }
 
-    /// Runs one startup step. Returns `None` if a signal arrives first; nothing needs stopping yet.
+    /// Runs one startup step. Returns `None` if a signal arrives first, at which point there is
+    /// nothing to stop yet.
     pub(crate) async fn or_end<T>(
         &mut self,
         step: impl Future<Output = Result<T>>,
@@ -82,7 +86,7 @@ impl EndSignals {
         }
     }
 
-    /// Waits for a second Ctrl-C, with which the user cuts short a shutdown in progress.
+    /// Waits for a second Ctrl-C, with which the user aborts a shutdown in progress.
     pub(crate) async fn again(&mut self) {
         loop {
             let began = self.first;
@@ -96,7 +100,7 @@ impl EndSignals {
 
 const INTERRUPT: &str = "interrupt";
 
-/// Whether this process was started with a signal switched off.
+/// Returns whether this process was started with the signal ignored.
 fn is_switched_off(number: Number) -> bool {
     let status = std::fs::read_to_string("/proc/self/status").unwrap_or_default();
     let mask = status.lines().find_map(|line| line.strip_prefix("SigIgn:"));

@@ -6,8 +6,8 @@ use tempfile::TempDir;
 use crate::kubernetes::{ApiServer, Kubectl};
 use crate::support::{Process, free_ports};
 
-/// An API server that decides by modes, and its users: the administrator, and one for each name
-/// that is asked for.
+/// An API server with the given authorization modes, an administrator's kubectl, and a token file
+/// with further users.
 struct AuthorizingServer {
     api: ApiServer,
     admin: Kubectl,
@@ -29,7 +29,7 @@ impl AuthorizingServer {
         let flags = [
             format!("--authorization-mode={modes}"),
             format!("--token-auth-file={}", tokens.display()),
-            // No controller makes accounts here.
+            // No controller creates service accounts in this setup.
             "--disable-admission-plugins=ServiceAccount".to_owned(),
             "--enable-admission-plugins=NodeRestriction".to_owned(),
         ];
@@ -39,7 +39,8 @@ impl AuthorizingServer {
         AuthorizingServer { api, admin, port, folder, _store: store }
     }
 
-    /// A kubectl for a user of the token file; anonymous if the name is empty.
+    /// Returns a kubectl for a user in the token file, or an anonymous kubectl if the name is
+    /// empty.
     fn user(&self, name: &str) -> Kubectl {
         let path = self.folder.path().join(format!("{name}.kubeconfig"));
         let user = match name {
@@ -96,7 +97,7 @@ async fn nobody_passes_on_more_than_they_have() {
     let (_, text) = ann.run("create rolebinding king --clusterrole=cluster-admin --user=ann").await;
     assert!(text.contains("attempting to grant RBAC permissions not currently held"), "{text}");
     ann.ok("create role other --verb=get --resource=roles.rbac.authorization.k8s.io").await;
-    // The right to bind one role gives that one.
+    // The `bind` permission on a role allows granting that role.
     let bind = "--verb=bind --resource=clusterroles.rbac.authorization.k8s.io --resource-name=view";
     api.admin.ok(&format!("create role binder {bind}")).await;
     api.admin.ok("create rolebinding binders --role=binder --user=ann").await;

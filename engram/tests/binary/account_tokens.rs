@@ -1,4 +1,4 @@
-//! Tokens of service accounts, as programs in pods and their operators meet them.
+//! Tests service account tokens from the perspective of programs in pods and their operators.
 
 use std::path::Path;
 
@@ -8,14 +8,14 @@ use serde_json::{Value, json};
 use crate::kubernetes::Kubectl;
 use crate::support::{Process, free_ports};
 
-/// `engram dev` and its administrator's kubectl.
+/// Starts `engram dev` and returns it with the administrator's kubectl.
 async fn cluster(folder: &Path) -> (Process, Kubectl) {
     let (dev, _) = Process::dev(folder, free_ports(), &["--sim-nodes", "1"]).await;
     let kubectl = Kubectl::find(&folder.join("kubeconfig"));
     (dev, kubectl)
 }
 
-/// The server's response to `auth whoami` from a client with this token.
+/// Runs `kubectl auth whoami` with this token, and returns the exit code and output.
 async fn whoami(dev: &Process, kubectl: &Kubectl, token: &str) -> (i32, String) {
     let user = format!("{{token: '{}'}}", token.trim());
     kubectl.as_user(dev.port + 300, "by-token", &user).run("auth whoami -o yaml").await
@@ -48,7 +48,7 @@ async fn a_token_counts_as_long_as_its_account_is_there() {
     is_refused(&dev, &kubectl, &kubectl.ok("create token app --audience=elsewhere").await).await;
     kubectl.ok("delete serviceaccount app").await;
     is_refused(&dev, &kubectl, &token).await;
-    // Another account of the same name is another account.
+    // A recreated account with the same name does not make the old token valid again.
     kubectl.ok("create serviceaccount app").await;
     is_refused(&dev, &kubectl, &token).await;
     let (code, text) = kubectl.run("create token app --duration=1m").await;
@@ -121,7 +121,7 @@ async fn forged_expired_and_foreign_tokens_are_refused() {
         sign(&own, json!({"iss": "https://elsewhere"})),
         sign(&own, json!({"aud": ["elsewhere"]})),
         sign(&other, json!({})),
-        // {"alg":"none"}
+        // The encoded header is `{"alg":"none"}`.
         format!("eyJhbGciOiJub25lIn0.{body}."),
         format!("eyJhbGciOiJub25lIn0.{body}.{signature}"),
         "a.b.c".to_owned(),

@@ -1,4 +1,4 @@
-//! Admission plugins as kubectl users meet them.
+//! Tests the admission plugins through kubectl.
 
 use crate::kubernetes::Kubectl;
 use crate::support::{Process, free_ports};

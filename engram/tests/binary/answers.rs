@@ -1,4 +1,5 @@
-//! Answers, lines and series beside the real etcd's, for the same flags and the same history.
+//! Compares Engram's responses, log lines and metrics with etcd's, for the same flags and the same
+//! history.
 
 use std::path::{Path, PathBuf};
 
@@ -11,7 +12,7 @@ use crate::config::plain_http;
 use crate::support::{Process, engram, free_ports};
 use crate::tls::{engram_server, flags, started};
 
-/// A member with a log in a file.
+/// A member that logs to a file.
 struct LoggingMember {
     process: Process,
     log: PathBuf,
@@ -44,7 +45,8 @@ async fn compact(process: &Process, revision: i64, physical: bool) {
     process.kv().await.compact(request).await.expect("compacted");
 }
 
-/// Hash, compacted revision and hashed revision.
+/// Returns the `HashKV` result at a revision: the hash, the compacted revision and the hashed
+/// revision.
 async fn hash(process: &Process, revision: i64) -> (u32, i64, i64) {
     let mut client = MaintenanceClient::new(process.channel().await);
     let answer = client.hash_kv(pb::HashKvRequest { revision }).await;
@@ -75,7 +77,8 @@ async fn the_hash_of_a_revision_is_the_same_before_and_after_a_compaction_at_it(
     }
 }
 
-/// Hashes are taken before each compaction, because etcd returns another hash while it compacts.
+/// Hashes are taken before each compaction, because etcd returns a different hash while it
+/// compacts.
 #[tokio::test]
 #[ignore = "needs etcd"]
 async fn hashes_of_a_compacted_history_equal_etcds() {
@@ -93,7 +96,8 @@ async fn hashes_of_a_compacted_history_equal_etcds() {
     assert_eq!(hashes[0], hashes[1]);
 }
 
-/// A message with the keys of its line in their order; ours are left out.
+/// Returns the JSON keys, in order, of the log line with this message. Engram's own keys are left
+/// out.
 fn keys(log: &Path, message: &str) -> Vec<String> {
     let log = std::fs::read_to_string(log).expect("there is a log");
     let mut lines = log.lines().filter_map(|line| {
@@ -137,7 +141,7 @@ async fn the_start_old_flags_and_compactions_are_logged_in_etcds_words_and_order
     }
 }
 
-/// The names of a page of metrics.
+/// Returns the metric names on a metrics page.
 fn series(page: &str) -> Vec<&str> {
     let types = page.lines().filter_map(|line| line.strip_prefix("# TYPE "));
     types.filter_map(|line| line.split(' ').next()).collect()

@@ -1,4 +1,4 @@
-//! The audit log of the Kubernetes API.
+//! Tests the audit log of the Kubernetes API.
 
 use serde_json::Value;
 

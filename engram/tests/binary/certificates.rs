@@ -1,4 +1,4 @@
-//! Certificates for tests, of CAs that live as long as the test.
+//! Creates certificates for tests, signed by CAs that exist only for the test.
 
 use std::path::{Path, PathBuf};
 use std::time::{Duration, SystemTime};
@@ -11,7 +11,7 @@ use rcgen::{
 
 const DAY: Duration = Duration::from_secs(24 * 3600);
 
-/// A CA with a folder for what it signs.
+/// A test CA, with a folder for the certificates that it signs.
 pub(crate) struct Ca {
     folder: PathBuf,
     issuer: CertifiedIssuer<'static, KeyPair>,
@@ -24,20 +24,20 @@ pub(crate) struct Files {
     pub(crate) key: PathBuf,
 }
 
-/// What a certificate says.
+/// The contents of a certificate to issue.
 #[derive(Debug, Clone)]
 pub(crate) struct CertificateSpec {
     pub(crate) common_name: &'static str,
     pub(crate) hosts: &'static [&'static str],
     pub(crate) serial: u64,
-    /// Its time is over.
+    /// Whether the certificate has already expired.
     pub(crate) expired: bool,
-    /// Its time has not come.
+    /// Whether the certificate is not valid yet.
     pub(crate) early: bool,
 }
 
 impl CertificateSpec {
-    /// For this machine; valid now.
+    /// Describes a currently valid certificate for localhost.
     pub(crate) fn local(common_name: &'static str, serial: u64) -> Self {
         CertificateSpec {
             common_name,
@@ -50,7 +50,7 @@ impl CertificateSpec {
 }
 
 impl Ca {
-    /// A CA of this name, whose files go into a folder of that name.
+    /// Creates a CA with this name, whose files go into a subfolder of the same name.
     pub(crate) fn new(folder: &Path, name: &str) -> Self {
         let folder = folder.join(name);
         std::fs::create_dir_all(&folder).expect("a folder");
@@ -64,12 +64,12 @@ impl Ca {
         Ca { folder, issuer }
     }
 
-    /// The CA's own certificate.
+    /// Returns the path of the CA's own certificate.
     pub(crate) fn file(&self) -> PathBuf {
         self.folder.join("ca.pem")
     }
 
-    /// Signs a certificate into files called so; those of before are replaced.
+    /// Issues a certificate and key into files with this base name, replacing existing files.
     pub(crate) fn sign(&self, name: &str, says: &CertificateSpec) -> Files {
         let hosts: Vec<String> = says.hosts.iter().map(|host| (*host).to_owned()).collect();
         let mut params = CertificateParams::new(hosts).expect("names");
@@ -93,7 +93,7 @@ impl Ca {
         files
     }
 
-    /// Writes a list of revoked serials, as DER.
+    /// Writes a certificate revocation list with these serial numbers, as DER.
     pub(crate) fn revoke(&self, serials: &[u64]) -> PathBuf {
         let now = SystemTime::now();
         let revoked = serials.iter().map(|serial| RevokedCertParams {

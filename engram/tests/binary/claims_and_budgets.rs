@@ -1,12 +1,12 @@
-//! What blocks a deletion, as kubectl shows it: protected claims and disruption budgets. Also
-//! covers old pods that no client deletes.
+//! Tests, through kubectl, the mechanisms that block a deletion: claim protection and disruption
+//! budgets. Also covers the garbage collection of finished pods.
 
 use std::path::Path;
 
 use crate::kubernetes::Kubectl;
 use crate::support::{Process, command, engram, free_ports};
 
-/// `engram dev` and a kubectl for it.
+/// Starts `engram dev` and returns it with a kubectl.
 async fn cluster(folder: &Path) -> (Process, Kubectl) {
     let (dev, _) = Process::dev(folder, free_ports(), &[]).await;
     let kubectl = Kubectl::find(&folder.join("kubeconfig"));
@@ -61,7 +61,7 @@ async fn only_the_first_empty_update_of_a_claim_gets_a_new_version() {
 async fn a_node_is_drained_as_its_budget_allows() {
     let folder = tempfile::tempdir().expect("a folder");
     let (_dev, kubectl) = cluster(folder.path()).await;
-    // Each of them has pods then.
+    // Wait for all three nodes, so that each of them gets pods.
     let is_ready = |text: &str| text.matches(" Ready ").count() == 3;
     kubectl.until_it("get nodes", "three that are ready", is_ready).await;
     kubectl.ok("create deployment web --image=demo --replicas=6").await;

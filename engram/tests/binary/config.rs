@@ -1,4 +1,5 @@
-//! Flags, variables and files of the binary, as the drivers of etcd binaries give them.
+//! Tests the binary's flags, environment variables and configuration files, as tools that launch
+//! etcd use them.
 
 use std::path::Path;
 use std::time::Duration;
@@ -8,7 +9,7 @@ use rustix::process::Signal;
 use crate::certificates::{Ca, CertificateSpec};
 use crate::support::{Process, command, engram, free_ports, run};
 
-/// `engram` under the name `etcd`.
+/// Creates a symlink to `engram` named `etcd`, and returns its path.
 fn etcd(folder: &Path) -> std::path::PathBuf {
     let etcd = folder.join("etcd");
     std::os::unix::fs::symlink(engram(), &etcd).expect("a link");
@@ -21,8 +22,8 @@ async fn ready(program: &Path, words: &[String], port: u16) -> Process {
     Process::once_logged(child, port, "ready to serve client requests").await
 }
 
-/// kubeadm's list for a first control plane node (cmd/kubeadm/app/phases/etcd/local.go), in the
-/// order in which it writes them; the machine's addresses, ports and folders are the test's.
+/// Uses kubeadm's flags for a first control plane node (cmd/kubeadm/app/phases/etcd/local.go), in
+/// kubeadm's order, with the test's own addresses, ports and folders.
 #[tokio::test]
 async fn kubeadms_static_pod_starts_unchanged() {
     let folder = tempfile::tempdir().expect("a folder");
@@ -65,7 +66,7 @@ async fn kubeadms_static_pod_starts_unchanged() {
     }
 }
 
-/// kwokctl's list (pkg/kwokctl/components/etcd.go).
+/// Uses kwokctl's etcd flags (pkg/kwokctl/components/etcd.go).
 #[tokio::test]
 async fn kwokctls_arguments_start_unchanged() {
     let folder = tempfile::tempdir().expect("a folder");
@@ -127,7 +128,7 @@ async fn a_configuration_file_stands_alone_and_http_has_a_port_of_its_own() {
     assert!(grpc_port.expect("it answers or hangs up"), "gRPC's port serves no pages");
 }
 
-/// Whether HTTP/1 gets no page there.
+/// Returns whether an HTTP/1 request for `/health` fails on this port.
 async fn refused(port: u16) -> bool {
     use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
     let stream = tokio::net::TcpStream::connect(("127.0.0.1", port)).await;
@@ -204,7 +205,7 @@ async fn what_can_be_read_and_not_be_done_ends_with_code_1() {
     }
 }
 
-/// Every line of a healthy life has etcd's keys, and none is an error.
+/// Every log line of a healthy run has etcd's keys, and none is an error.
 #[tokio::test]
 async fn a_healthy_run_logs_etcds_lines_and_no_error() {
     let folder = tempfile::tempdir().expect("a folder");
@@ -263,7 +264,8 @@ async fn lines_for_people_are_parted_by_tabs() {
     let outputs = format!("stderr,{}", log.display());
     let first = ["server", "--log-format", "console", "--log-outputs", outputs.as_str()];
     let mut process = Process::server(engram(), &first, &folder.path().join("data"), port).await;
-    // Each output is written in turn: the file has all when the process has ended.
+    // The log outputs are written one after another, so the file is complete only after the process
+    // has exited.
     process.end(Signal::TERM).await;
     let text = std::fs::read_to_string(&log).expect("a log");
     let line = text.lines().find(|line| line.contains("ready to serve")).expect("a line");

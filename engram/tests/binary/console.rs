@@ -1,5 +1,5 @@
-//! Who is served the console, and with which headers. `jepsen-like-tests/console` tests the page
-//! itself, in a browser.
+//! Tests to which clients the console is served, and with which headers.
+//! `jepsen-like-tests/console` tests the page itself, in a browser.
 
 use std::path::Path;
 
@@ -13,7 +13,7 @@ async fn member(folder: &Path, flags: &[&str]) -> Process {
     Process::server(engram(), &words, &folder.join(port.to_string()), port).await
 }
 
-/// The whole response, which must have this status.
+/// Sends a request, asserts its status code, and returns the whole response.
 async fn response(member: &Process, request: &str, host: &str, status: u16) -> String {
     let mut stream = TcpStream::connect(("127.0.0.1", member.port)).await.expect("open");
     let head = format!("{request} HTTP/1.1\r\nHost: {host}\r\nConnection: close\r\n\r\n");

@@ -1,4 +1,5 @@
-//! What the controllers do when they lose their lease or a response, and how their health shows.
+//! Tests how the controllers behave when they lose their lease or a response, and how they report
+//! their health.
 
 use std::path::Path;
 use std::sync::{Arc, Mutex};
@@ -20,12 +21,12 @@ const LEASE: &str = "lease/kube-controller-manager -n kube-system";
 
 static LOSE_RESPONSE: Notify = Notify::const_new();
 
-/// A response in place of the API server's, or a change to it.
+/// A fault that the proxy injects, by replacing or changing the API server's response.
 #[derive(Clone, Copy)]
 enum ProxyFault {
-    /// Returns 503 and asks for a retry, without passing the request on.
+    /// Returns 503 with `Retry-After`, without forwarding the request.
     Unavailable,
-    /// Passes the request on, and returns 504 when [`LOSE_RESPONSE`] is notified.
+    /// Forwards the request, and returns 504 when [`LOSE_RESPONSE`] is notified.
     ResponseLost,
     /// Replaces the first text in the response with the second.
     Rewrite(&'static str, &'static str),
@@ -64,7 +65,7 @@ impl Proxied {
         self.start_controllers_until(flags, "leading").await
     }
 
-    /// Starts the controllers, and waits until they log a text.
+    /// Starts the controllers, and waits until they log the given text.
     async fn start_controllers_until(&self, flags: &[&str], logged: &str) -> Process {
         let (master, port) = (format!("--master={}", self.url), self.port + 200);
         let words = ["controllers", &master, &format!("--secure-port={port}")];
@@ -184,7 +185,8 @@ async fn a_creation_whose_response_is_lost_is_not_repeated() {
         (*count == 1).then_some(ProxyFault::ResponseLost)
     });
     cluster.create(&workload("Job", "once")).await;
-    // The scheduler shares the cache of pods, so its report shows that the pod has arrived there.
+    // The scheduler shares the pod cache, so its status update shows that the pod has reached that
+    // cache.
     cluster.kubectl.until("get pods -o jsonpath={.items[*].status}", "Unschedulable").await;
     LOSE_RESPONSE.notify_one();
     cluster.kubectl.until("get job once -o jsonpath={.status.active}", "1").await;
@@ -201,7 +203,7 @@ async fn an_unreadable_pod_is_logged_is_not_replaced_and_does_not_stop_other_rep
     cluster.create(&workload("ReplicaSet", "odd")).await;
     cluster.kubectl.until("get replicaset odd -o jsonpath={.status.replicas}", "1").await;
     cluster.kubectl.ok("set image pods -l app=odd c=odd").await;
-    // After a restart there is no earlier version of the pod to rely on.
+    // After a restart the cache has no earlier, readable version of the pod.
     controllers.end(rustix::process::Signal::TERM).await;
     let _controllers = cluster.start_controllers_until(&flags, "default/odd-").await;
     cluster.create(&workload("ReplicaSet", "other")).await;

@@ -1,4 +1,4 @@
-//! One object with extreme values affects only itself.
+//! Tests that an object with extreme values does not affect the controllers' work on other objects.
 
 use std::path::Path;
 
@@ -9,7 +9,7 @@ use crate::support::{Process, command, engram, free_ports};
 
 const NEVER: &str = "9999-12-31T23:59:59Z";
 
-/// `engram dev` with one node.
+/// An `engram dev` cluster with one node.
 struct Cluster {
     kubectl: Kubectl,
     dev: Process,
@@ -51,7 +51,7 @@ impl Cluster {
     }
 }
 
-/// A workload of one replica, or a Job.
+/// Builds a workload with one replica, or a Job.
 pub(crate) fn workload(kind: &str, name: &str) -> Value {
     let (labels, containers) = (json!({"app": name}), json!([{"name": "c", "image": "pause"}]));
     let mut spec = json!({

@@ -1,5 +1,5 @@
-//! The controllers of a cluster that decides by roles: each works by an account of its own, which
-//! may do what it needs and no more.
+//! Tests the controllers in a cluster with RBAC: each uses its own service account, which has only
+//! the permissions that it needs.
 
 use std::collections::BTreeSet;
 use std::path::Path;
@@ -109,7 +109,7 @@ async fn controllers(certificates: &Path, port: u16) -> Process {
     Process::once_logged(child, port, "leading").await
 }
 
-/// Gives nearly every controller something to do, and waits until it is done.
+/// Gives nearly every controller work to do, and waits until that work is done.
 async fn work(kubectl: &Kubectl) {
     kubectl.ok("create namespace team").await;
     kubectl.ok("create quota all -n team --hard=pods=9,count/jobs.batch=9").await;

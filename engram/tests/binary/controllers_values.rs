@@ -1,4 +1,4 @@
-//! Controllers handle embedded JSON, the largest counts and long lists.
+//! Tests that controllers handle embedded JSON, maximum counts and long lists.
 
 use controllers::joining::ClusterAdmin;
 use serde_json::{Value, json};
@@ -10,7 +10,7 @@ const PODS: &str = "/api/v1/namespaces/default/pods";
 const APPS: &str = "/apis/apps/v1/namespaces/default";
 const DEVICES: &str = "/apis/resource.k8s.io/v1/namespaces/default";
 
-/// `engram dev` with one node.
+/// An `engram dev` cluster with one node.
 struct Cluster {
     admin: ClusterAdmin,
     dev: Process,
@@ -45,7 +45,7 @@ impl Cluster {
         self.send("GET", path, String::new()).await.matches(text).count()
     }
 
-    /// Waits until the response has `text` at least so many times.
+    /// Waits until the response for `path` contains `text` at least `count` times.
     async fn wait_for(&self, path: &str, text: &str, count: usize) {
         let found = programs::pause::until(path, 2 * PATIENCE, async || {
             let found = self.count(path, text).await;
@@ -79,7 +79,8 @@ fn pod(name: &str, containers: &Value) -> Value {
     json!({"metadata": {"name": name}, "spec": {"containers": containers}})
 }
 
-/// Returns the JSON of an object, with odd numbers and `depth` levels in place of `"RAW"`.
+/// Serializes an object, replacing `"RAW"` with JSON that is nested `depth` levels deep and holds
+/// extreme numbers.
 fn with_raw_json(object: &Value, depth: usize) -> String {
     let numbers = "[1e308,-1e308,5e-324,-0,1.0,0.1234567890123456789,18446744073709551616,\
                    -9223372036854775809,123456789012345678901234567890]";
@@ -93,7 +94,7 @@ async fn embedded_json_may_be_deeply_nested_and_hold_odd_numbers() {
     let owner = json!({"manager": "m", "operation": "Update", "apiVersion": "apps/v1",
         "fieldsType": "FieldsV1", "fieldsV1": "FIELDS"});
     let metadata = json!({"name": "odd", "labels": {"app": "db"}, "managedFields": [owner]});
-    // Each body has the 100 levels that a request may have.
+    // Each body is nested 100 levels deep, the maximum for a request.
     let revision = with_raw_json(&json!({"metadata": metadata, "revision": 1, "data": "RAW"}), 99);
     let fields = r#"{"f:a":"#.repeat(95) + "{}" + &"}".repeat(95);
     let revisions = format!("{APPS}/controllerrevisions");

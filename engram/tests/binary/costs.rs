@@ -1,11 +1,11 @@
-//! What a write costs the server, where it can be counted.
+//! Tests the server's measurable costs per request: memory, system calls and thread priority.
 
 use futures::StreamExt as _;
 use proto::etcdserverpb as pb;
 
 use crate::support::{Process, engram, free_ports};
 
-/// Overwrites a hundred keys with values of 256 bytes, from many clients.
+/// Overwrites 100 keys with 256-byte values, from many concurrent clients.
 async fn overwrite(server: &Process, puts: u64) {
     let kv = server.kv().await;
     let puts = futures::stream::iter(0..puts).for_each_concurrent(64, |number| {
@@ -20,7 +20,7 @@ async fn overwrite(server: &Process, puts: u64) {
     puts.await;
 }
 
-/// Memory that the server has to itself, in bytes.
+/// Returns the server's anonymous resident memory, in bytes.
 fn memory_bytes(server: &Process) -> u64 {
     let pid = server.child.id().expect("it runs");
     let status = std::fs::read_to_string(format!("/proc/{pid}/status")).expect("Linux tells");
@@ -38,11 +38,11 @@ async fn a_write_leaves_its_bytes_in_memory_and_not_the_buffer_that_it_came_in()
     let before = memory_bytes(&server);
     overwrite(&server, PUTS).await;
     let each = memory_bytes(&server).saturating_sub(before) / PUTS;
-    // The entry in the log's cache, the row that is not flushed yet, the key's history.
+    // Each put keeps its entry in the log cache, its unflushed row and the key's history.
     assert!(each < 2048, "{each} bytes for each put of 300");
 }
 
-/// System calls that wrote something, so far (proc(5): `syscw`).
+/// Returns the number of write system calls that the server has made (proc(5): `syscw`).
 fn writes(server: &Process) -> u64 {
     let pid = server.child.id().expect("it runs");
     let io = std::fs::read_to_string(format!("/proc/{pid}/io")).expect("Linux tells");
@@ -63,7 +63,7 @@ async fn an_answer_and_its_end_leave_in_one_system_call() {
         kv.range(request).await.expect("answered");
     }
     let each = (writes(&server) - before) as f64 / GETS as f64;
-    // The log, the metrics' own thread and the like write now and then.
+    // Allow some slack, because logging, the metrics thread and others also write occasionally.
     assert!(each < 1.5, "{each} system calls for each answer");
 }
 
@@ -77,7 +77,7 @@ async fn who_writes_long_answers_gives_way_to_who_writes_short_ones() {
         let stat = thread.expect("a thread").path().join("stat");
         std::fs::read_to_string(stat).unwrap_or_default()
     });
-    // proc(5): the name stands in brackets as field 2, the niceness is field 19.
+    // proc(5): field 2 is the thread name in parentheses, and field 19 is the nice value.
     let niceness = |wanted: &str, stats: &[String]| {
         let stat = stats.iter().find(|stat| stat.contains(&format!("({wanted})")));
         let (_, fields) = stat.expect(wanted).rsplit_once(") ").expect("a stat");

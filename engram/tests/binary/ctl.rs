@@ -1,4 +1,4 @@
-//! `engram ctl` as a person and a script meet it: keys, formats, errors, contexts.
+//! Tests `engram ctl` as users and scripts use it: keys, output formats, errors and contexts.
 
 use std::path::Path;
 use std::process::Stdio;
@@ -6,14 +6,14 @@ use std::process::Stdio;
 use crate::support::{PATIENCE, Process, command, engram, free_ports, run};
 use tokio::io::{AsyncBufReadExt as _, AsyncWriteExt as _, BufReader};
 
-/// A server and the endpoint flag of it.
+/// Starts a server and returns it with its `--endpoints` flag.
 pub(crate) async fn server(folder: &Path) -> (Process, String) {
     let port = free_ports();
     let server = Process::server(engram(), &["server"], &folder.join("data"), port).await;
     (server, format!("--endpoints=127.0.0.1:{port}"))
 }
 
-/// Runs `engram ctl` well; its standard output.
+/// Runs `engram ctl`, asserts that it succeeds, and returns its standard output.
 pub(crate) async fn ctl(endpoints: &str, line: &str) -> String {
     let words: Vec<&str> = ["ctl", endpoints].into_iter().chain(line.split(' ')).collect();
     let (code, out, error) = run(&words).await;

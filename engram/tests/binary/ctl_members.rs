@@ -1,5 +1,5 @@
-//! `engram ctl` for those who run clusters: `top`, `doctor`, `member replace`, beside members that
-//! are down.
+//! Tests the operator commands of `engram ctl` (`top`, `doctor` and `member replace`) while some
+//! members are down.
 
 use std::time::Instant;
 
@@ -10,14 +10,15 @@ use crate::members::join;
 use crate::quorum::quorum;
 use crate::support::{PATIENCE, Process, command, engram, run};
 
-/// Three members of one cluster, and the flag with all their endpoints.
+/// Starts a cluster of three members, and returns them with the flag that lists all their
+/// endpoints.
 pub(crate) async fn three(folder: &std::path::Path) -> (Vec<Process>, String) {
     let members = quorum(folder, 3).await;
     let urls: Vec<_> = members.iter().map(|member| format!("127.0.0.1:{}", member.port)).collect();
     (members, format!("--endpoints={}", urls.join(",")))
 }
 
-/// Runs a verb again until its output is as wanted: elections take their time.
+/// Repeats a `ctl` command until its output satisfies `wanted`, because elections take time.
 pub(crate) async fn until(endpoints: &str, line: &str, wanted: impl Fn(&str) -> bool) -> String {
     let words: Vec<&str> = ["ctl", endpoints].into_iter().chain(line.split(' ')).collect();
     let began = Instant::now();
@@ -86,7 +87,7 @@ async fn a_dead_member_is_replaced_at_its_own_address_and_a_running_one_is_not()
 
     members[2].kill().await;
     let (began, mut new) = (Instant::now(), None);
-    // The command stops while there is no leader, and the next run continues its work.
+    // The command exits while there is no leader, and the next run resumes its work.
     loop {
         let mut replace = command(engram(), &words).spawn().expect("it starts");
         let mut notices = BufReader::new(replace.stderr.take().expect("piped")).lines();

@@ -1,4 +1,4 @@
-//! The controllers work on the kinds that users define.
+//! Tests that the controllers work with custom resources.
 
 use serde_json::{Value, json};
 

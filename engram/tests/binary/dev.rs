@@ -1,4 +1,4 @@
-//! `engram dev` as a person meets it.
+//! Tests `engram dev` from a user's perspective.
 
 use std::time::Duration;
 
@@ -7,7 +7,7 @@ use rustix::process::Signal;
 
 const END_WITHIN: Duration = Duration::from_millis(1500);
 
-/// What every ready text promises.
+/// Asserts the properties that the startup message of `engram dev` must always have.
 fn is_short_and_honest(text: &str, data_dir: &str) {
     assert!(text.lines().count() <= 22, "{text}");
     assert!(text.contains(data_dir), "it says where the data is:\n{text}");

@@ -1,4 +1,4 @@
-//! A later start of `engram dev` with other flags does no damage.
+//! Tests that restarting `engram dev` with different flags does not damage its data.
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
@@ -8,7 +8,7 @@ use rustix::process::Signal;
 
 use crate::support::{PATIENCE, Process, free_ports, run};
 
-/// Returns every file and folder with the time of its last change.
+/// Returns every file and folder under `path` with its modification time.
 fn changes(path: &Path) -> BTreeMap<PathBuf, SystemTime> {
     let changed = path.metadata().and_then(|metadata| metadata.modified()).expect("it exists");
     let children = path.read_dir().into_iter().flatten().flatten();

@@ -1,4 +1,5 @@
-//! Founding members that find each other through another store: ours, and the real etcd's.
+//! Tests initial members that discover each other through another store, which is either Engram or
+//! etcd.
 
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
@@ -8,7 +9,7 @@ use rustix::process::Signal;
 use crate::support::{PATIENCE, Process, command, engram, free_ports};
 use crate::tls::{etcdctl, flags, started};
 
-/// The words of a member that looks for the others.
+/// Returns the command-line arguments of a member that uses discovery.
 fn words(first: Option<&str>, folder: &Path, name: &str, port: u16, more: &str) -> Vec<String> {
     let (client, peer) =
         (format!("http://127.0.0.1:{port}"), format!("http://127.0.0.1:{}", port + 1));
@@ -26,7 +27,7 @@ fn log_of(folder: &Path, name: &str) -> PathBuf {
     folder.join(format!("{name}.log"))
 }
 
-/// A store through which members find each other, for clusters of these sizes by token.
+/// Starts a discovery store, and registers the cluster size for each token.
 async fn store(peers: &Path, program: &Path, folder: &Path, sizes: &[(&str, &str)]) -> Process {
     let port = free_ports();
     let mut words = flags(&folder.join("registry"), "http", port, "");
@@ -47,7 +48,7 @@ fn through(store: &Process, token: &str) -> String {
     format!("--discovery-endpoints 127.0.0.1:{} --discovery-token {token}", store.port)
 }
 
-/// How a member ends that is not to start, and what it said.
+/// Runs a member that is expected to fail at startup, and returns its exit code and standard error.
 async fn refused(program: &Path, words: &[String]) -> (Option<i32>, String) {
     let words: Vec<&str> = words.iter().map(String::as_str).collect();
     let output = command(program, &words).output();
@@ -90,7 +91,7 @@ async fn three_members_find_each_other_through_etcd_and_a_fourth_is_told_that_th
         }
     }
 
-    // Later that store is not needed any more.
+    // After bootstrap, the discovery store is not needed for restarts.
     registry.end(Signal::TERM).await;
     let mut members = [a, b, c];
     members[0].kill().await;
@@ -98,7 +99,7 @@ async fn three_members_find_each_other_through_etcd_and_a_fourth_is_told_that_th
     assert_eq!(back.get("k").await.as_deref(), Some("1"));
 }
 
-/// The members that a log says were found.
+/// Waits for the log to report a successful discovery, and returns the discovered members.
 async fn found(log: &Path) -> String {
     let deadline = Instant::now() + PATIENCE;
     let mut pause = tokio::time::interval(Duration::from_millis(20));
@@ -137,7 +138,8 @@ async fn members_of_both_programs_find_the_same_cluster_through_either() {
         assert_eq!(own, theirs);
         assert_eq!(own.matches("=http://127.0.0.1:").count(), 2, "{own}");
 
-        // The registry's keys are spelled alike: what one wrote the other takes for its own.
+        // Both programs use the same registry keys, so Engram recognizes a registration that etcd
+        // wrote as its own.
         let port = free_ports();
         let more = through(&registry, "one");
         let of_etcd = words(None, folder.path(), "same", port, &more);

@@ -1,4 +1,4 @@
-//! Members that are far apart, dead, slow to reach or set back, as processes.
+//! Tests member processes that are far apart, dead, behind a slow link, or rolled back to old data.
 
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
@@ -19,7 +19,7 @@ const fn ms(milliseconds: u64) -> Duration {
     Duration::from_millis(milliseconds)
 }
 
-/// Three members, each reached by the others over a line of its own.
+/// Three members, each of which the others reach through its own proxied link.
 struct Distant {
     folder: TempDir,
     ports: Vec<u16>,
@@ -72,7 +72,7 @@ impl Distant {
         futures::future::join_all((0..3).map(|at| self.start(at))).await
     }
 
-    /// What a member has logged since all its starts.
+    /// Returns a member's log, across all its restarts.
     fn log(&self, at: usize) -> String {
         std::fs::read_to_string(format!("{}.log", self.data_dir(at).display())).expect("a log")
     }
@@ -91,7 +91,7 @@ async fn eventually(what: &str, mut is_so: impl FnMut() -> bool) {
     }
 }
 
-/// The leader and the term that each member reports.
+/// Returns the leader and the term that each member reports.
 async fn reports(clients: &mut [MaintenanceClient<Channel>]) -> Vec<(u64, u64)> {
     let mut reports = Vec::new();
     for client in clients {
@@ -101,7 +101,8 @@ async fn reports(clients: &mut [MaintenanceClient<Channel>]) -> Vec<(u64, u64)> 
     reports
 }
 
-/// Four seconds at rest and ten writes: all name one leader in one term at every moment.
+/// Asserts that all members report the same leader and term throughout four idle seconds and ten
+/// writes.
 async fn keep_one_leader(speed: LineSpeed, flags: &[&str]) {
     let distant = Distant::new(speed, flags).await;
     let members = distant.start_all().await;
@@ -160,12 +161,12 @@ async fn all_leases_of_a_client_are_renewed_within_a_few_round_trips() {
         let took = began.elapsed();
         let renewed = answers.into_iter().map(|answer| answer.expect("renewed"));
         assert!(renewed.map(|answer| answer.id).eq(ids), "in the order of the requests");
-        // One after the other they take six seconds at least.
+        // Sequential renewals would take at least six seconds.
         assert!(took < ms(2000), "{took:?}");
     }
 }
 
-/// Bytes that no compression makes fewer.
+/// Puts a value of random, incompressible bytes.
 async fn put_noise(member: &Process, key: &str, bytes: usize) {
     let mut value = vec![0; bytes];
     rand::rng().fill_bytes(&mut value);
@@ -184,10 +185,10 @@ async fn a_dead_member_costs_no_snapshot_and_comes_back_over_a_line_that_is_narr
         put_noise(&members[0], &format!("large{number}"), LARGE as usize).await;
     }
     for number in 0..4 {
-        // The few entries that the log keeps are small ones.
+        // Write small entries last, so that the few entries that the log retains are small.
         members[0].put("small", &number.to_string()).await;
     }
-    // A stop flushes the state, and the log is cut below what is flushed.
+    // Stopping flushes the state, and the log is truncated up to the flushed index.
     for at in [0, 1] {
         assert!(members[at].end(Signal::TERM).await.0.success());
     }
@@ -196,7 +197,7 @@ async fn a_dead_member_costs_no_snapshot_and_comes_back_over_a_line_that_is_narr
     let leads = leader(&running).await;
     running[leads].put("key", "value").await;
 
-    // A peer is called dead after two seconds.
+    // A peer is considered dead after two seconds.
     let (began, mut ticks) = (Instant::now(), tokio::time::interval(ms(100)));
     while began.elapsed() < ms(3000) {
         ticks.tick().await;
@@ -214,7 +215,7 @@ async fn a_dead_member_costs_no_snapshot_and_comes_back_over_a_line_that_is_narr
     };
     let (late, ()) = tokio::join!(distant.start(2), breaks);
     assert_eq!(late.get("key").await.as_deref(), Some("value"));
-    // A piece of 1 MiB that broke is sent again, but not the four that were there.
+    // The interrupted 1 MiB chunk is sent again, but not the four chunks that had arrived.
     assert!(brought() < 19 * LARGE / 2, "{} bytes for {} of data", brought(), 6 * LARGE);
     assert_eq!(distant.count(leads, "saved snapshot to disk"), 1, "the second attempt went on");
 }
@@ -242,7 +243,7 @@ async fn a_member_whose_disk_was_put_back_says_so_and_what_to_do_here_and_on_the
     let (data_dir, old) = (distant.data_dir(set_back), distant.folder.path().join("yesterday"));
     copy_folder(&data_dir, &old);
     members[set_back] = distant.start(set_back).await;
-    // Without the third member, a write is committed by what this one acknowledges.
+    // With the third member stopped, a write commits only if this member acknowledges it.
     let third = 3 - leads - set_back;
     assert!(members[third].end(Signal::TERM).await.0.success());
     members[leads].put("key", "today").await;

@@ -1,4 +1,5 @@
-//! `engram ctl doctor` on real members with faults. Its unit tests have the tables of verdicts.
+//! Tests `engram ctl doctor` against real members with faults. Its unit tests cover the tables of
+//! verdicts.
 
 use std::os::unix::fs::FileExt as _;
 
@@ -13,7 +14,8 @@ use crate::health::{largest_table, put_random};
 use crate::support::{free_ports, run};
 use crate::tls::{engram_server, flags};
 
-/// Runs `doctor` until each check has a line that starts and goes on as given, and returns all.
+/// Runs `doctor` until, for each wanted pair, a line starts with the first text and contains the
+/// second. Returns the whole output.
 async fn until_reported(at: &str, wanted: &[(&str, &str)]) -> String {
     until(at, "doctor -o simple", |out| {
         let has = |(start, text): &(&str, &str)| {
@@ -129,7 +131,7 @@ async fn a_damaged_member_is_unhealthy_and_reads_go_to_another_endpoint() {
         put_random(&member, format!("key{number}")).await;
     }
     defragment().await;
-    // A restart and a new table leave no value in a cache.
+    // After a restart and a rewrite of the table file, no value remains in a cache.
     member.kill().await;
     let _member = start().await;
     defragment().await;

@@ -1,4 +1,4 @@
-//! Members and their clients that find each other by the SRV records of a domain.
+//! Tests discovery of members and endpoints through DNS SRV records.
 
 use std::net::Ipv4Addr;
 use std::path::{Path, PathBuf};
@@ -10,14 +10,14 @@ use crate::support::{Process, command, engram, free_ports};
 
 const DOMAIN: &str = "cluster.test";
 
-/// A name server that knows ports of this machine by services of a domain.
+/// A DNS server that serves SRV records for local ports under a test domain.
 struct NameServer {
     resolv_conf: PathBuf,
 }
 
 impl NameServer {
     async fn start(folder: &Path, records: Vec<(&'static str, u16)>) -> Self {
-        // An address of this machine that no other test takes.
+        // Use a loopback address that no other test uses.
         let [high, low] = free_ports().to_be_bytes();
         let address = Ipv4Addr::new(127, high, low, 53);
         let socket = UdpSocket::bind((address, 53)).await.expect("root may bind port 53");
@@ -36,7 +36,7 @@ impl NameServer {
         it
     }
 
-    /// A program for which this is the machine's name server.
+    /// Builds a command that runs a program with this DNS server as its resolver.
     fn command(&self, program: &Path, line: &str) -> Command {
         let resolv_conf = self.resolv_conf.display().to_string();
         let script = r#"mount --bind "$0" /etc/resolv.conf && exec "$@""#;
@@ -54,7 +54,8 @@ impl NameServer {
     }
 }
 
-/// The question once more, and a record for each port of its service.
+/// Builds a DNS response that repeats the question and has one SRV record for each port of the
+/// requested service.
 fn answer(question: &[u8], records: &[(&str, u16)]) -> Vec<u8> {
     let is_asked = |service: &str| {
         let labels = [service, "_tcp"].into_iter().chain(DOMAIN.split('.'));
@@ -64,14 +65,16 @@ fn answer(question: &[u8], records: &[(&str, u16)]) -> Vec<u8> {
     };
     let ports: Vec<u16> =
         records.iter().filter(|(service, _)| is_asked(service)).map(|(_, port)| *port).collect();
-    // The header, the name, its type and class; what may follow belongs to the question alone.
+    // Copy the header and the question's name, type and class. Any further records belong only to
+    // the query.
     let name_bytes = question[12..].iter().position(|byte| *byte == 0).expect("a name has an end");
     let mut answer = question[..12 + name_bytes + 5].to_vec();
     answer[2] |= 0x80;
     answer[11] = 0;
     answer[7] = ports.len() as u8;
     for port in ports {
-        // The name by a leap to the question, type, class, time to live, length, priority, weight.
+        // The record's fields: a pointer to the question's name, type, class, TTL, length, priority
+        // and weight.
         answer.extend([0xc0, 12, 0, 33, 0, 1, 0, 0, 0, 9, 0, 17, 0, 0, 0, 0]);
         answer.extend(port.to_be_bytes());
         answer.extend(b"\x09localhost\x00");

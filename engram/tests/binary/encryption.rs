@@ -1,13 +1,14 @@
-//! Objects are encrypted in the store, as `--encryption-provider-config` says.
+//! Tests that objects are encrypted at rest as configured by `--encryption-provider-config`.
 
 use std::time::Duration;
 
 use crate::kubernetes::{ApiServer, Kubectl};
 use crate::support::{Process, free_ports, run};
 
-/// A configuration with these keys for Secrets, the first of which seals.
+/// Builds an encryption configuration for Secrets with these keys. The first key is used to
+/// encrypt.
 fn configuration(keys: &[&str]) -> String {
-    // 16 bytes.
+    // Each key is 16 bytes long.
     let key = |name: &&str| format!("{{name: {name}, secret: MDEyMzQ1Njc4OWFiY2RlZg==}}");
     let keys: Vec<String> = keys.iter().map(key).collect();
     format!(
@@ -40,7 +41,7 @@ async fn secrets_are_sealed_and_sealed_anew_when_the_key_changes() {
     std::fs::write(&file, configuration(&["new", "old"])).expect("written");
     let get = "get secret key -o jsonpath={.data.password}";
     assert_eq!(kubectl.ok(get).await.trim(), "b3Blbg==");
-    // Writes that change nothing seal it again, once the file was read again.
+    // Once the server has reloaded the file, a no-op write re-encrypts the Secret with the new key.
     let object = folder.path().join("secret.json");
     std::fs::write(&object, kubectl.ok("get secret key -o json").await).expect("written");
     let mut pulse = tokio::time::interval(Duration::from_millis(500));

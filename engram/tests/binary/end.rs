@@ -1,4 +1,5 @@
-//! Shutdown as in etcd: what stops a member and what does not, and how much time leases keep.
+//! Tests that shutdown works as in etcd: which events stop a member and which do not, and how much
+//! TTL leases keep.
 
 use std::fs::File;
 use std::io::Read as _;
@@ -11,7 +12,7 @@ use rustix::process::Signal;
 use crate::support::{PATIENCE, Process, command, engram, free_ports};
 use crate::tls::{engram_server, flags, started};
 
-/// A member that is started with a hang-up switched on, as by a terminal, or off, as by `nohup`.
+/// Starts a member with SIGHUP at its default, as under a terminal, or ignored, as under `nohup`.
 async fn with_hang_up(option: &str, data_dir: &Path, port: u16) -> Process {
     let mut words = vec![option.to_owned(), engram().display().to_string(), "server".to_owned()];
     words.extend(flags(data_dir, "http", port, ""));
@@ -37,7 +38,7 @@ async fn signals_that_end_no_go_program_end_no_member() {
     assert!(status.success(), "two signals at once are one wish: {status}");
 }
 
-/// Starts a member whose log goes to `stderr`; it serves.
+/// Starts a member whose log goes to `stderr`, and waits until it accepts connections.
 async fn with_log_to(stderr: Stdio, data_dir: &Path) -> Process {
     let port = free_ports();
     let mut words = flags(data_dir, "http", port, "");
@@ -56,7 +57,7 @@ async fn with_log_to(stderr: Stdio, data_dir: &Path) -> Process {
     process
 }
 
-/// Makes a member say something, and looks whether it goes on.
+/// Makes a member write log lines, and checks that it keeps serving and then stops cleanly.
 async fn talks_and_lives(process: &mut Process) {
     let mut maintenance =
         services::etcdserverpb::maintenance_client::MaintenanceClient::new(process.channel().await);

@@ -1,4 +1,5 @@
-//! A second API server behind `engram dev`, which knows users by the headers of the first.
+//! Tests an extension API server behind `engram dev`, which identifies users by the front proxy's
+//! request headers.
 
 use controllers::joining::ClusterAdmin;
 
@@ -45,7 +46,7 @@ async fn kubectl_reaches_an_extension_server_as_its_user_and_outlives_it() {
     front.until("get trees", "No resources found").await;
     let oak = front.apply("{apiVersion: garden.test/v1, kind: Tree, metadata: {name: oak}}").await;
     assert_eq!(oak.0, 0, "{oak:?}");
-    // Without its malformed selector, this request would delete all trees.
+    // If its malformed selector were ignored, this request would delete all trees.
     let admin = ClusterAdmin::open(&folder.path().join("kubeconfig")).await.expect("a kubeconfig");
     let deletion = hyper::Request::delete("/apis/garden.test/v1/trees?labelSelector=a;b");
     let response = admin.api.0.request_text(deletion.body(Vec::new()).expect("a request")).await;

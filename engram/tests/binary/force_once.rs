@@ -1,4 +1,4 @@
-//! `--force-new-cluster` acts once, also if it stays in a unit file.
+//! Tests that `--force-new-cluster` takes effect only once, even if it stays in a unit file.
 
 use std::path::PathBuf;
 use std::time::{Duration, Instant};
@@ -14,7 +14,7 @@ use crate::tls::flags;
 const FORCE: &str = "--force-new-cluster";
 const IGNORED: &str = "ignoring --force-new-cluster";
 
-/// The member that is forced.
+/// The member that is started with `--force-new-cluster`.
 struct Survivor {
     folder: TempDir,
     port: u16,
@@ -40,7 +40,7 @@ impl Survivor {
         ctl(&format!("--endpoints=127.0.0.1:{}", self.port), line).await
     }
 
-    /// Adds a member, and returns once it has applied a write.
+    /// Adds a member, and returns once the new member has applied a write.
     async fn add_member(&self) -> Process {
         let port = free_ports();
         let (urls, own) = (format!("http://127.0.0.1:{}", port + 1), self.port + 1);
@@ -70,7 +70,7 @@ impl Survivor {
         }
     }
 
-    /// Returns the member after it has been forced, and the member that was added afterwards.
+    /// Forces a new cluster, then adds a second member. Returns both members.
     async fn force_and_repair(&self) -> (Process, Process) {
         self.start("", "ready to serve").await.end(Signal::TERM).await;
         let forced = self.start(FORCE, "forcing a new cluster").await;
@@ -88,7 +88,7 @@ async fn a_forgotten_flag_does_not_force_again() {
     assert_eq!(survivor.cluster_size().await, 2);
     assert_eq!(other.get("key").await.as_deref(), Some("kept"));
 
-    // In the next disaster, the operator does what the log says.
+    // In the next disaster, the operator follows the instructions in the log.
     other.kill().await;
     forced.kill().await;
     survivor.start(FORCE, IGNORED).await.kill().await;

@@ -1,5 +1,5 @@
-//! Requests with a foreign `Origin` or `Host`. `jepsen-like-tests/console` sends them from a
-//! browser.
+//! Tests requests with a foreign `Origin` or `Host` header. `jepsen-like-tests/console` sends them
+//! from a browser.
 
 use proto::etcdserverpb as pb;
 use rustix::process::Signal;
@@ -16,8 +16,8 @@ const PUT: &str = "POST /v3/kv/put";
 const WEBSOCKET: &str = "Connection: Upgrade\r\nUpgrade: websocket\r\n\
     Sec-WebSocket-Version: 13\r\nSec-WebSocket-Key: AAAAAAAAAAAAAAAAAAAAAA==\r\n";
 
-/// Sends a request as a page can without a preflight, and returns the response's status. A POST
-/// writes the key `page`, and the watch is a WebSocket.
+/// Sends a request that a web page could send without a CORS preflight, and returns the response's
+/// status. A POST writes the key `page`, and the watch is a WebSocket.
 async fn status(port: u16, request: &str, host: &str, origin: Option<&str>) -> u16 {
     let body = if request == PUT { r#"{"key": "cGFnZQ=="}"# } else { "" };
     let origin = origin.map(|origin| format!("Origin: {origin}\r\n")).unwrap_or_default();
@@ -105,7 +105,7 @@ async fn a_protected_member_serves_its_advertised_names_on_every_port() {
         assert_eq!(status(port, request, "page.example", None).await, 421);
         assert_eq!(status(port, request, "localhost", Some("null")).await, 403);
     }
-    // A gRPC client may send the name of another member.
+    // A gRPC client may send another member's host name as the authority.
     let channel = Channel::from_shared(format!("http://127.0.0.1:{port}")).expect("a URL");
     let channel = channel.origin("http://other.example".parse().expect("a URL")).connect_lazy();
     let put = pb::PutRequest { key: "key".into(), ..Default::default() };

@@ -1,4 +1,4 @@
-//! Admission and authorization checks, with the requests of restricted users.
+//! Tests admission and authorization with requests from restricted users.
 
 use kubernetes_harness::client::Client;
 use kubernetes_harness::guards;
@@ -32,7 +32,8 @@ impl GuardedServer {
         Self { api, admin, _store: store, _folder: folder }
     }
 
-    /// Sends a request as a user until the response has this status and text, and returns it.
+    /// Repeats a request as a user until the response has this status and contains this text, and
+    /// returns the response.
     pub(crate) async fn expect(
         &self,
         request: &str,

@@ -1,4 +1,4 @@
-//! Health, sizes and log lines of a member that runs on real files.
+//! Tests the health checks, reported sizes and log lines of a member that runs on real files.
 
 use std::os::unix::fs::FileExt as _;
 use std::path::{Path, PathBuf};

@@ -1,4 +1,5 @@
-//! Which node names a join token may take, and what the first node publishes for the others.
+//! Tests which node names a join token may claim, and the settings that the first node publishes
+//! for other nodes.
 
 use std::time::Duration;
 
@@ -45,7 +46,7 @@ async fn a_join_token_gets_only_a_name_that_no_node_has() {
         server.expect(&format!("admin GET {REQUESTS}/{name}"), &Value::Null, 200, text).await
     };
 
-    // The first node has not registered yet, and its name is reserved all the same.
+    // The first node has not registered yet, but its name is already reserved.
     let denied = [("first", "one"), ("taken", "two"), ("disguised", "two/../free")];
     for (name, node) in denied {
         request(&admin, &other, name, node).await;
@@ -102,7 +103,8 @@ async fn nodes_can_read_the_published_pod_range_but_not_change_it() {
     server.expect(&format!("system:node:two PATCH {PATH}"), &change, 403, "").await;
 }
 
-/// Java's fabric8 client cannot read a file that holds both.
+/// The kubelet's credential file is split because Java's fabric8 client cannot read a file with
+/// both a certificate and a key.
 #[test]
 fn the_kubelets_file_is_split_into_a_chain_and_a_key() {
     let [leaf, issuer] = [(); 2].map(|()| rcgen::generate_simple_self_signed([]).expect("a pair"));

@@ -1,4 +1,4 @@
-//! The Kubernetes API of the binary, as kubectl and a bad client meet it over HTTPS.
+//! Tests the binary's Kubernetes API over HTTPS, with kubectl and with invalid requests.
 
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
@@ -10,19 +10,21 @@ use crate::support::{PATIENCE, Process, command, engram, free_ports};
 
 const END_WITHIN: Duration = Duration::from_millis(1500);
 
-/// kubectl with a kubeconfig.
+/// A wrapper that runs kubectl with a specific kubeconfig.
 pub(crate) struct Kubectl {
     program: PathBuf,
     kubeconfig: PathBuf,
 }
 
 impl Kubectl {
-    /// Panics without the pinned kubectl: mark the test `#[ignore = "needs kubectl"]`.
+    /// Locates the pinned kubectl, and panics if it is missing. Mark tests that call this `#[ignore
+    /// = "needs kubectl"]`.
     pub(crate) fn find(kubeconfig: &Path) -> Self {
         Kubectl { program: programs::kubectl(), kubeconfig: kubeconfig.to_owned() }
     }
 
-    /// A kubectl for the same server as another user; `user` is that section of a kubeconfig.
+    /// Returns a kubectl for the same server as a different user. `user` is the user section of a
+    /// kubeconfig.
     pub(crate) fn as_user(&self, port: u16, name: &str, user: &str) -> Self {
         let kubeconfig = self.kubeconfig.with_file_name(name);
         let text = format!(
@@ -41,7 +43,7 @@ impl Kubectl {
         self.run(&format!("apply -f {}", file.display())).await
     }
 
-    /// Runs a line: exit code, and everything it printed.
+    /// Runs a kubectl command line, and returns its exit code and combined output.
     pub(crate) async fn run(&self, line: &str) -> (i32, String) {
         self.words(&line.split_whitespace().collect::<Vec<_>>()).await
     }
@@ -62,19 +64,19 @@ impl Kubectl {
         (output.status.code().unwrap_or(-1), text)
     }
 
-    /// Runs a line that succeeds.
+    /// Runs a kubectl command line, asserts that it succeeds, and returns its output.
     pub(crate) async fn ok(&self, line: &str) -> String {
         let (code, text) = self.run(line).await;
         assert_eq!(code, 0, "kubectl {line}:\n{text}");
         text
     }
 
-    /// Runs a line until its output holds this.
+    /// Repeats a kubectl command line until its output contains `wanted`.
     pub(crate) async fn until(&self, line: &str, wanted: &str) {
         self.until_it(line, wanted, |text| text.contains(wanted)).await;
     }
 
-    /// Runs a line until its output is as it should be.
+    /// Repeats a kubectl command line until its output satisfies a predicate.
     pub(crate) async fn until_it(&self, line: &str, wanted: &str, is_so: impl Fn(&str) -> bool) {
         let deadline = Instant::now() + PATIENCE;
         let mut pulse = tokio::time::interval(Duration::from_millis(100));
@@ -161,7 +163,7 @@ async fn what_kubectl_asks_wrongly_is_refused_in_its_words() {
     }
 }
 
-/// The API server over the store of another process, and a second one beside it.
+/// Runs two API servers against one store that runs in a separate process.
 #[tokio::test]
 #[ignore = "needs kubectl"]
 async fn two_api_servers_on_one_store_behave_as_one() {
@@ -181,7 +183,7 @@ async fn two_api_servers_on_one_store_behave_as_one() {
     }
 }
 
-/// `engram apiserver`, running.
+/// A running `engram apiserver` process.
 pub(crate) struct ApiServer {
     pub(crate) process: Process,
     pub(crate) kubeconfig: PathBuf,
@@ -221,7 +223,8 @@ async fn an_anonymous_user_gets_health_and_version_alone() {
     let (dev, _) = Process::dev(folder.path(), free_ports(), &[]).await;
     let kubectl = Kubectl::find(&folder.path().join("kubeconfig"));
     let port = dev.port + 300;
-    // kubectl prompts for a name if it has no credential; the server ignores a password.
+    // kubectl prompts for a user name if it has no credential, so give it a password, which the
+    // server ignores.
     let nobody = kubectl.as_user(port, "nobody", "{username: nobody, password: x}");
     let ask = async |path: &str| nobody.words(&["get", "--raw", path]).await;
     assert_eq!(ask("/healthz").await, (0, "ok".to_owned()));

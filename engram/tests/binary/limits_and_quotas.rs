@@ -1,4 +1,4 @@
-//! What a namespace allows, as kubectl users set it and meet it.
+//! Tests LimitRanges and ResourceQuotas through kubectl.
 
 use crate::kubernetes::Kubectl;
 use crate::support::{Process, free_ports};

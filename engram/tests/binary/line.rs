@@ -1,5 +1,5 @@
-//! A link between members: a TCP proxy that adds delay, limits the bytes per second, and breaks on
-//! request.
+//! A simulated link between members: a TCP proxy that adds delay, limits bandwidth, and drops
+//! connections on request.
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -12,16 +12,16 @@ use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::{mpsc, watch};
 use tokio::time::Instant;
 
-/// Pieces that are on the line at once: 4 MiB.
+/// The maximum number of chunks in flight on a link, 4 MiB in total.
 const PIECES_MAX: usize = 256;
 const PIECE_BYTES: usize = 16 << 10;
 
-/// What a line does to all that it brings, in both directions.
+/// The delay, jitter and bandwidth of a link, in both directions.
 #[derive(Clone, Copy)]
 pub(crate) struct LineSpeed {
-    /// How long a byte is on its way.
+    /// The one-way delay of the link.
     pub(crate) delay: Duration,
-    /// How much longer some of them are.
+    /// The maximum extra delay of a chunk.
     pub(crate) jitter: Duration,
     pub(crate) bytes_per_s: u64,
 }
@@ -31,7 +31,7 @@ impl LineSpeed {
         Self { delay: Duration::ZERO, jitter: Duration::ZERO, bytes_per_s: 1 << 30 };
 }
 
-/// A line to one member. New connections are refused once it is dropped.
+/// A proxied link to one member. New connections are refused once it is dropped.
 pub(crate) struct MemberProxy {
     pub(crate) port: u16,
     speed: watch::Sender<LineSpeed>,
@@ -41,7 +41,7 @@ pub(crate) struct MemberProxy {
 }
 
 impl MemberProxy {
-    /// Brings what comes to a free port on to the local port `to`.
+    /// Listens on a free port and forwards its connections to the local port `to`.
     pub(crate) async fn open(to: u16, speed: LineSpeed) -> Self {
         let listener = TcpListener::bind("127.0.0.1:0").await.expect("a free port");
         let port = listener.local_addr().expect("bound").port();
@@ -69,17 +69,17 @@ impl MemberProxy {
         Self { port, speed, cuts, brought, accepts }
     }
 
-    /// What is sent from now on is brought at this speed.
+    /// Sets the speed of the link for all further data.
     pub(crate) fn set_speed(&self, speed: LineSpeed) {
         self.speed.send_replace(speed);
     }
 
-    /// Breaks all connections; new ones get through.
+    /// Drops all open connections. New connections are still accepted.
     pub(crate) fn cut(&self) {
         self.cuts.send_modify(|cuts| *cuts += 1);
     }
 
-    /// Bytes that reached the member.
+    /// Returns the number of bytes that were delivered to the member.
     pub(crate) fn brought_bytes(&self) -> u64 {
         self.brought.load(Ordering::Relaxed)
     }

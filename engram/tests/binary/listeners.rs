@@ -1,5 +1,5 @@
-//! Where the binary listens: unix sockets among peers, shared ports, the profiler's pages; beside
-//! the real etcd where both can be asked.
+//! Tests the binary's listeners: Unix sockets between peers, shared ports and the pprof pages.
+//! Where possible, the results are compared with etcd.
 
 use std::path::Path;
 use std::process::ExitStatus;
@@ -11,7 +11,7 @@ use tokio::net::TcpStream;
 use crate::support::{PATIENCE, Process, command, engram, free_ports};
 use crate::tls::{etcdctl, flags, started};
 
-/// A member whose peers are reached at `peers[at]`.
+/// Starts a member whose peer URL is `peers[at]`.
 async fn member(folder: &Path, at: usize, peers: &[String], more: &str) -> Process {
     let port = free_ports();
     let cluster: Vec<String> =
@@ -37,7 +37,7 @@ async fn a_quorum_over(scheme: &str, more: &str) {
     members[0].put("a", "1").await;
     assert_eq!(members[2].get("a").await.as_deref(), Some("1"));
     let at = crate::quorum::leader(&members).await;
-    // Its socket's file stays behind, and must not keep it from coming back.
+    // A killed member's socket file remains, and must not prevent its restart.
     members[at].kill().await;
     assert!(socket(at).exists(), "a killed member leaves its file");
     let others: Vec<Process> = members
@@ -63,7 +63,8 @@ async fn peers_meet_over_unix_sockets_with_tls() {
     a_quorum_over("unixs", "--peer-auto-tls").await;
 }
 
-/// Compat: host and path of the URL together are the file's name, from where the program stands.
+/// Compat: the URL's host and path together form the socket's file name, relative to the working
+/// directory.
 #[tokio::test]
 #[ignore = "needs etcd"]
 async fn a_socket_without_a_path_is_a_file_where_the_program_stands_as_with_etcd() {
@@ -90,7 +91,7 @@ async fn a_socket_without_a_path_is_a_file_where_the_program_stands_as_with_etcd
     }
 }
 
-/// Starts a member that cannot have its port: how it ended and what it said.
+/// Runs a member whose port is in use, and returns its exit status and standard error.
 async fn refused(program: &Path, words: &[String]) -> (ExitStatus, String) {
     let words: Vec<&str> = words.iter().map(String::as_str).collect();
     let output = command(program, &words).output();
@@ -109,7 +110,7 @@ async fn a_port_is_shared_only_by_those_that_both_want_it_as_with_etcd() {
         let words = |name: &str, peer: u16, more: &str| {
             let mut words: Vec<String> = first.map(str::to_owned).into_iter().collect();
             words.extend(flags(&folder.path().join(name), "http", port, more));
-            // Another peer port: the client port alone is shared.
+            // Use a different peer port, so that only the client port is shared.
             let peer = format!("http://127.0.0.1:{peer}");
             for flag in ["listen-peer-urls", "initial-advertise-peer-urls"] {
                 words.push(format!("--{flag}={peer}"));
@@ -125,7 +126,7 @@ async fn a_port_is_shared_only_by_those_that_both_want_it_as_with_etcd() {
         assert!(said.contains(&port.to_string()), "{program:?}: the port is named: {said}");
         let mut two = started(program, words("two", other + 1, share), port).await;
         one.end(Signal::TERM).await;
-        // What is left of the port is the second's.
+        // After the first member has stopped, the second serves the port alone.
         two.put("a", "1").await;
         assert_eq!(two.get("a").await.as_deref(), Some("1"), "{program:?}");
         two.end(Signal::TERM).await;

@@ -1,5 +1,5 @@
-//! Nodes that stop reporting, as users of the binary see them: their pods are replaced elsewhere,
-//! and no node counts as lost merely because the API server was down.
+//! Tests nodes that stop sending heartbeats: their pods are replaced on other nodes, and no node
+//! counts as lost merely because the API server was down.
 
 use std::path::Path;
 use std::time::{Duration, Instant};
@@ -9,10 +9,10 @@ use rustix::process::Signal;
 use crate::kubernetes::{ApiServer, Kubectl};
 use crate::support::{Process, command, engram, free_ports};
 
-/// Simulated nodes beat every ten seconds.
+/// The node monitor grace period. Simulated nodes send a heartbeat every ten seconds.
 const GRACE: Duration = Duration::from_secs(15);
 
-/// A store, an API server, and controllers that soon take a silent node for lost.
+/// A store, an API server, and controllers with a short grace period for unresponsive nodes.
 struct ImpatientCluster {
     _controllers: Process,
     api: ApiServer,
@@ -39,7 +39,7 @@ impl ImpatientCluster {
     }
 }
 
-/// Two pods that leave a lost node after a second, and their Service.
+/// Two pods that are evicted from an unreachable node after one second, and their Service.
 const WORKLOAD: &str = r#"
 apiVersion: apps/v1
 kind: Deployment
@@ -84,7 +84,7 @@ async fn the_pods_of_a_silent_node_are_replaced_and_it_may_come_back() {
     kubectl.until_it(served, "two endpoints elsewhere", elsewhere).await;
     let events = kubectl.ok("get events").await;
     assert!(events.contains("Marking for deletion Pod default/web-"), "{events}");
-    // Nothing on the lost node reports that its pods have ended.
+    // The pods stay in deletion, because the lost node does not report that they have stopped.
     let leaving = "get pods -o jsonpath={.items[*].metadata.deletionTimestamp}";
     assert_ne!(kubectl.ok(leaving).await, "");
     let why = "get pods -o jsonpath={.items[*].status.conditions[?(@.type==\"DisruptionTarget\")].reason}";
@@ -105,7 +105,8 @@ async fn an_absent_api_server_condemns_no_node() {
     let states = "get nodes -o jsonpath={.items[*].status.conditions[?(@.type==\"Ready\")].status}";
     kubectl.until(states, "True True True").await;
     cluster.api.process.signal(Signal::STOP);
-    // Longer than nodes may stay silent; they cannot report while the API server is stopped.
+    // Wait longer than the grace period. Nodes cannot send heartbeats while the API server is
+    // stopped.
     let late = format!("get nodes --request-timeout={}s", GRACE.as_secs() + 5);
     assert_ne!(kubectl.run(&late).await.0, 0, "it is stopped");
     cluster.api.process.signal(Signal::CONT);

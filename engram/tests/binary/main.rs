@@ -1,4 +1,4 @@
-//! The binary as a person and as a driver of etcd binaries meet it.
+//! End-to-end tests of the `engram` binary, as used by people and by tools that launch etcd.
 
 mod access;
 mod account_tokens;

@@ -1,5 +1,5 @@
-//! Members are added, listed and removed in the order of etcd's manual, over `engram ctl` in place
-//! of etcdctl: the answer of `member add` says how the new one is started.
+//! Tests adding, listing and removing members by following etcd's manual, with `engram ctl` in
+//! place of etcdctl. The output of `member add` provides the settings for starting the new member.
 
 use std::path::Path;
 use std::time::{Duration, Instant};
@@ -7,16 +7,17 @@ use std::time::{Duration, Instant};
 use crate::ctl::ctl;
 use crate::support::{PATIENCE, Process, command, engram, free_ports, run};
 
-/// A change of the members is answered within this, whether the new one runs or not.
+/// The time within which a membership change must return, whether or not the new member is running.
 const ANSWERED_WITHIN: Duration = Duration::from_secs(2);
-/// A member that was removed ends within this.
+/// The time within which a removed member must exit.
 const ENDED_WITHIN: Duration = Duration::from_secs(1);
 
 fn endpoint(port: u16) -> String {
     format!("--endpoints=127.0.0.1:{port}")
 }
 
-/// Adds a voter that will listen at `port` + 1. Its variables, as the command prints them.
+/// Adds a voting member that will listen on `port` + 1, and returns the environment variables that
+/// the command prints.
 pub(crate) async fn add(at: &str, name: &str, port: u16) -> Vec<(String, String)> {
     let line = format!("member add {name} --peer-urls=http://127.0.0.1:{} -o simple", port + 1);
     let began = Instant::now();
@@ -30,7 +31,7 @@ pub(crate) async fn add(at: &str, name: &str, port: u16) -> Vec<(String, String)
     lines.map(pair).collect()
 }
 
-/// Starts a member on what `member add` printed.
+/// Starts a member with the environment variables that `member add` printed.
 pub(crate) async fn join(folder: &Path, port: u16, variables: Vec<(String, String)>) -> Process {
     let data_dir = folder.join(format!("joined{port}"));
     let client = format!("http://127.0.0.1:{port}");
@@ -46,7 +47,8 @@ pub(crate) async fn join(folder: &Path, port: u16, variables: Vec<(String, Strin
     Process::once_logged(child, port, "ready to serve client requests").await
 }
 
-/// Tries a verb again while the cluster calls itself unhealthy, as it does after each start.
+/// Retries a `ctl` command while it fails with "unhealthy cluster", as it does shortly after each
+/// start.
 async fn once_settled(at: &str, line: &str) -> String {
     let words: Vec<&str> = ["ctl", at].into_iter().chain(line.split(' ')).collect();
     let began = Instant::now();

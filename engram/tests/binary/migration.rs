@@ -1,4 +1,4 @@
-//! StorageVersionMigrations rewrite what is stored in an old version.
+//! Tests that a StorageVersionMigration rewrites objects that are stored in an old version.
 
 use serde_json::{Value, json};
 
@@ -21,7 +21,7 @@ async fn apply(kubectl: &Kubectl, object: Value) {
     assert_eq!(code, 0, "{text}");
 }
 
-/// Runs a migration to its end, and returns its conditions.
+/// Runs a migration to completion, and returns its conditions.
 async fn migrate(kubectl: &Kubectl, name: &str, group: &str, resource: &str) -> String {
     let migration = json!({"apiVersion": "storagemigration.k8s.io/v1",
         "kind": "StorageVersionMigration", "metadata": {"name": name},
@@ -32,7 +32,7 @@ async fn migrate(kubectl: &Kubectl, name: &str, group: &str, resource: &str) -> 
     kubectl.ok(&get).await
 }
 
-/// A policy that refuses every update of a hat.
+/// An admission policy that rejects every update of a Hat object.
 const FROZEN: &str = "
 apiVersion: admissionregistration.k8s.io/v1
 kind: ValidatingAdmissionPolicy

@@ -1,5 +1,5 @@
-//! `engram node` up to the point where it would change the machine. With an empty PATH it finds no
-//! program, so it never gets further, also as root.
+//! Tests `engram node` up to the point where it would modify the machine. With an empty PATH it
+//! finds no programs, so it never gets further, even as root.
 
 use std::path::Path;
 use std::time::Duration;
@@ -12,7 +12,7 @@ use crate::support::{PATIENCE, Process, command, engram, free_ports};
 
 const MISSING: &str = "this machine cannot run containers yet";
 
-/// Runs a command line that must fail with these words; returns its whole message.
+/// Runs a command line that must fail with the given text, and returns its whole error message.
 async fn refuses(folder: &Path, line: &str, words: &str) -> String {
     let mut command = command(engram(), &line.split(' ').collect::<Vec<_>>());
     let output = command.env("PATH", folder).current_dir(folder).output();
@@ -70,7 +70,7 @@ async fn a_machine_joins_only_the_cluster_that_its_token_names() {
     refuses(folder, &join(&token), "start its first node with").await;
     refuses(folder, "node token --kubeconfig kubeconfig", "start its first node with").await;
 
-    // Without --containers, no controller signs it.
+    // Sign `cluster-info` here, because no controller signs it without `--containers`.
     let (id, secret) = token.split_once('.').expect("two parts");
     let content = admin.endpoint.kubeconfig(&json!({}));
     let mut info = json!({"metadata": {"name": "cluster-info"}, "data": {"kubeconfig": content}});

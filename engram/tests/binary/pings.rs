@@ -1,4 +1,4 @@
-//! Pings of HTTP/2 both ways, frame by frame, beside the real etcd.
+//! Tests HTTP/2 pings in both directions at the frame level, and compares the results with etcd.
 
 use std::path::Path;
 use std::time::{Duration, Instant};
@@ -22,7 +22,7 @@ const END_STREAM: u8 = 1;
 trait ByteStream: AsyncRead + AsyncWrite + Unpin + Send {}
 impl<T: AsyncRead + AsyncWrite + Unpin + Send> ByteStream for T {}
 
-/// A client of HTTP/2 that does nothing of its own accord.
+/// A minimal HTTP/2 client that sends no frames automatically.
 struct BareClient(Box<dyn ByteStream>);
 
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -56,7 +56,7 @@ impl BareClient {
         drop(self.0.write_all(&frame).await);
     }
 
-    /// The next frame; none at the end of the stream.
+    /// Returns the next frame, or `None` when the connection is closed.
     async fn next(&mut self) -> Option<Frame> {
         let read = async {
             let mut header = [0; 9];
@@ -69,7 +69,8 @@ impl BareClient {
         tokio::time::timeout(PATIENCE, read).await.expect("a frame or an end in time")
     }
 
-    /// The next frame that is wanted; settings and windows pass by.
+    /// Returns the next frame that matches `wanted`, skipping others such as SETTINGS and
+    /// WINDOW_UPDATE.
     async fn until(&mut self, wanted: impl Fn(&Frame) -> bool) -> Option<Frame> {
         loop {
             match self.next().await {
@@ -80,8 +81,8 @@ impl BareClient {
         }
     }
 
-    /// Pings one after the other, so many times at most; how many were answered before the
-    /// connection was closed, and what was said then.
+    /// Sends up to `times` pings in sequence. Returns how many were acknowledged before the
+    /// connection closed, and the GOAWAY payload, if any.
     async fn ping(&mut self, times: u64, pause: Duration) -> (u64, Option<Vec<u8>>) {
         let mut clock = tokio::time::interval(pause.max(Duration::from_nanos(1)));
         clock.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
@@ -104,7 +105,8 @@ impl BareClient {
         (times, None)
     }
 
-    /// Opens a call with one message; `ends` closes its half.
+    /// Starts a gRPC call with one message. If `ends` is true, the client's half of the stream is
+    /// closed.
     async fn call(&mut self, stream: u32, path: &str, message: &[u8], ends: bool) {
         let mut headers = vec![0x83, 0x86];
         literal(&mut headers, &[0x04], path);
@@ -120,20 +122,20 @@ impl BareClient {
     }
 }
 
-/// A header as HPACK spells it that keeps no table.
+/// Appends a header in HPACK's literal encoding, without indexing.
 fn literal(headers: &mut Vec<u8>, name: &[u8], value: &str) {
     headers.extend(name);
     headers.push(u8::try_from(value.len()).expect("short"));
     headers.extend(value.as_bytes());
 }
 
-/// `create_request { key: "k" }`
+/// The encoded watch request `create_request { key: "k" }`.
 const WATCH_K: &[u8] = &[0x0a, 3, 0x0a, 1, b'k'];
-/// `key: "k"`
+/// The encoded range request `key: "k"`.
 const RANGE_K: &[u8] = &[0x0a, 1, b'k'];
 const NO_PAUSE: Duration = Duration::ZERO;
 
-/// Both programs with these flags: Engram's port, etcd's, and the processes.
+/// Starts Engram and etcd with these flags, and returns their ports and processes, in that order.
 async fn both(folder: &Path, scheme: &str, more: &str) -> ([u16; 2], [Process; 2]) {
     let peers = programs::peers_with(&["etcd"]);
     let (own, theirs) = (free_ports(), free_ports());
@@ -146,7 +148,8 @@ async fn both(folder: &Path, scheme: &str, more: &str) -> ([u16; 2], [Process; 2
     ([own, theirs], [a, b])
 }
 
-/// Last stream, ENHANCE_YOUR_CALM, and the word that clients look for.
+/// Builds the expected GOAWAY payload: the last stream ID, ENHANCE_YOUR_CALM, and the debug text
+/// that clients look for.
 fn farewell(last_stream: u32) -> Vec<u8> {
     [&last_stream.to_be_bytes()[..], &[0, 0, 0, 11], b"too_many_pings"].concat()
 }

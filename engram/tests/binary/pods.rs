@@ -1,4 +1,4 @@
-//! Pods as kubectl users change and rank them.
+//! Tests changing pods and setting their priority with kubectl.
 
 use crate::kubernetes::Kubectl;
 use crate::support::{Process, free_ports};
@@ -15,7 +15,7 @@ async fn pods_are_debugged_replaced_and_ranked() {
     kubectl.ok("debug web --image=busybox --attach=false").await;
     let added = "get pod web -o jsonpath={.spec.ephemeralContainers[*].image}";
     assert_eq!(kubectl.ok(added).await, "busybox");
-    // The node's report would come between reading the pod and replacing it.
+    // Wait for the node's status update, which would otherwise conflict with replacing the pod.
     kubectl.until("get pod web -o jsonpath={.status.ephemeralContainerStatuses}", "running").await;
 
     let manifest = folder.path().join("web.yaml");

@@ -1,4 +1,4 @@
-//! `engram server` as a quorum of processes, from etcd's flags.
+//! Tests clusters of several `engram server` processes, started with etcd's flags.
 
 use std::path::Path;
 use std::time::{Duration, Instant};
@@ -11,10 +11,10 @@ use tonic::transport::Channel;
 
 use crate::support::{PATIENCE, Process, free_ports};
 
-/// A stopped leader is gone within this.
+/// The time within which a stopped leader must exit.
 const END_WITHIN: Duration = Duration::from_millis(1500);
 
-/// A leader that hands over has a successor within this.
+/// The time within which a leadership transfer must produce a new leader.
 const FOLLOWED_WITHIN: Duration = Duration::from_millis(500);
 
 pub(crate) async fn quorum(folder: &Path, size: usize) -> Vec<Process> {
@@ -57,7 +57,7 @@ async fn a_founder_that_never_started_is_listed_by_name() {
     assert_eq!(names, ["n0", "n1", "n2"]);
 }
 
-/// Where the member that leads is.
+/// Returns the index of the member that is the leader.
 pub(crate) async fn leader(members: &[Process]) -> usize {
     let began = Instant::now();
     let mut pause = tokio::time::interval(Duration::from_millis(20));
@@ -118,7 +118,7 @@ async fn three_healthy_members_log_no_error() {
     }
 }
 
-/// What a member says of leader and term, over a connection that is there already.
+/// Returns the leader and term that a member reports, over an existing connection.
 async fn status(client: &mut MaintenanceClient<Channel>) -> (u64, u64) {
     let status = client.status(pb::StatusRequest {}).await.expect("told").into_inner();
     (status.leader, status.raft_term)
@@ -127,14 +127,14 @@ async fn status(client: &mut MaintenanceClient<Channel>) -> (u64, u64) {
 #[tokio::test]
 async fn a_stopped_leader_is_followed_within_half_a_second_at_the_next_term() {
     let mut took = Vec::new();
-    // Other work on the machine may delay one or two of them.
+    // Allow three attempts, because other load on the machine may delay one or two.
     while took.iter().all(|took| *took >= FOLLOWED_WITHIN) {
         assert!(took.len() < 3, "the next leaders took {took:?}");
         took.push(handover().await);
     }
 }
 
-/// How long it takes until another member leads after the leader was asked to end.
+/// Returns the time from sending SIGTERM to the leader until another member is the leader.
 async fn handover() -> Duration {
     let folder = tempfile::tempdir().expect("a folder");
     let mut members = quorum(folder.path(), 3).await;
@@ -167,7 +167,7 @@ async fn five_members_go_on_without_two() {
     for _ in 0..2 {
         let at = leader(&members).await;
         members.remove(at).kill().await;
-        // The others elect one of them before they answer.
+        // The remaining members must elect a new leader before they can serve requests.
         leader(&members).await;
     }
     members[0].put("a", "2").await;

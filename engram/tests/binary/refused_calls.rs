@@ -1,7 +1,7 @@
-//! Non-gRPC requests where gRPC calls are expected, and calls with invalid headers: each kind of
-//! port refuses them as the real etcd's does.
+//! Sends non-gRPC requests where gRPC calls are expected, and calls with invalid headers. Each kind
+//! of port must reject them as etcd does.
 //!
-//! Must not know: how the server distinguishes a gRPC call from a request for a page.
+//! Must not know: how the server distinguishes a gRPC call from a plain HTTP request.
 
 use std::path::Path;
 use std::time::Duration;
@@ -17,7 +17,7 @@ use crate::certificates::{Ca, CertificateSpec};
 use crate::support::{PATIENCE, Process, engram, free_ports};
 use crate::tls::{dial, flags, server_flags, started};
 
-/// What is asked: a method, a path, a content type and a timeout, where they are not empty.
+/// A test request: method, path, content type and gRPC timeout. Empty headers are omitted.
 type ProbeRequest = [&'static str; 4];
 
 const RANGE: &str = "/etcdserverpb.KV/Range";
@@ -48,11 +48,12 @@ const ASKS: &[ProbeRequest] = &[
     ["POST", "/health", GRPC, ""],
 ];
 
-/// Pages, where etcd has them over HTTP/2.
+/// Requests for plain HTTP endpoints, for ports where etcd serves them over HTTP/2.
 const PAGES: &[ProbeRequest] =
     &[["GET", "/health", "", ""], ["GET", "/health", JSON, ""], ["POST", "/nowhere", JSON, ""]];
 
-/// Engram and etcd with the same flags; with `split`, pages have a port of their own, 100 higher.
+/// Starts Engram and etcd with the same flags. With `split`, plain HTTP gets its own port, 100
+/// above the client port.
 async fn pair(folder: &Path, scheme: &str, split: bool, more: &str) -> [Process; 2] {
     let peers = programs::peers_with(&["etcd"]);
     let words = |name: &str, port: u16| {
@@ -71,7 +72,8 @@ async fn pair(folder: &Path, scheme: &str, split: bool, more: &str) -> [Process;
     [a, b]
 }
 
-/// The HTTP status; then gRPC's and its text, or the page and what it allows.
+/// Sends a request and summarizes the response: the HTTP status, then either the gRPC status and
+/// message or the `Allow` header and body.
 async fn probe<I>(io: I, ask: &ProbeRequest, frame: &'static [u8]) -> Result<String, hyper::Error>
 where
     I: AsyncRead + AsyncWrite + Send + Unpin + 'static,
@@ -105,10 +107,10 @@ where
     })
 }
 
-/// A range of the key `foo`.
+/// A gRPC frame with a range request for the key `foo`.
 const FRAME: &[u8] = b"\0\0\0\0\x05\x0a\x03foo";
 
-/// What a port says to each of these, in the clear or over TLS.
+/// Returns a port's response to each request, in plaintext or over TLS.
 async fn all(port: u16, ca: Option<&Ca>, asks: &[ProbeRequest]) -> Vec<String> {
     let asked = asks.iter().map(|ask| async move {
         let answer = async {
@@ -158,7 +160,7 @@ async fn in_the_clear_and_on_ports_of_grpc_alone_refusals_are_grpcs_own_as_with_
     let split = pair(&folder.path().join("split"), "http", true, "").await;
     let ports = [split[0].port, split[1].port];
     assert_says(&equal(ports, None, ASKS).await, &refused);
-    // That port serves no pages.
+    // A gRPC-only port serves no plain HTTP endpoints.
     let replies = equal(ports, None, PAGES).await;
     assert_eq!(replies.matches("415 3 ").count(), PAGES.len(), "{replies}");
 }
@@ -186,7 +188,7 @@ async fn where_tls_is_shared_with_pages_refusals_are_pages_as_with_etcd() {
     let ports = [split[0].port, split[1].port];
     let replies = equal(ports, Some(&ca), ASKS).await;
     assert_says(&replies, &["415 3 invalid gRPC request content-type \"application/grpcx\""]);
-    // And the port of pages knows no gRPC.
+    // The HTTP-only port serves no gRPC.
     let replies = equal(ports.map(|port| port + 100), Some(&ca), &[ASKS, PAGES].concat()).await;
     assert!(
         !replies.contains("grpc-timeout:") && replies.contains("404 page not found"),
@@ -210,7 +212,7 @@ async fn a_call_whose_time_is_over_ends_as_such_and_not_as_given_up() {
         let began = std::time::Instant::now();
         match lock(process.port, "300m").await {
             Ok(summary) => assert_eq!(summary, "200 4 context deadline exceeded"),
-            // Its timer may take the stream back before the answer has left.
+            // etcd's timer may reset the stream before the response is sent.
             Err(error) => assert!(!is_own, "{error}"),
         }
         assert!(began.elapsed() >= Duration::from_millis(300), "it was waited for");

@@ -1,4 +1,4 @@
-//! The data that released versions wrote, and the names that they had, keep working.
+//! Tests that the data written by released versions, and their public names, keep working.
 //!
 //! Each release has a folder in `tests/released`. If `RECORD_VERSION` and `RECORD_BINARY` are set,
 //! each test first records its part of that folder from that binary. The README there has details.
@@ -12,7 +12,7 @@ use std::path::{Path, PathBuf};
 use crate::support::{PATIENCE, command};
 
 const FOLDER: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/released");
-/// The only release whose folder has nothing but its names and a single member.
+/// The only release whose folder holds just its public names and the data of a single member.
 const FIRST_VERSION: &str = "0.1.0";
 
 /// The folder of one released version.
@@ -34,7 +34,7 @@ impl Release {
         Self::all().into_iter().filter(|release| release.version != FIRST_VERSION)
     }
 
-    /// Returns the release that the environment asks to record, and its binary.
+    /// Returns the release that the environment variables select for recording, and its binary.
     fn to_record() -> Option<(Self, PathBuf)> {
         let release = Release { version: std::env::var("RECORD_VERSION").ok()? };
         let binary = PathBuf::from(std::env::var_os("RECORD_BINARY").expect("RECORD_BINARY"));

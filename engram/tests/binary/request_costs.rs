@@ -1,6 +1,7 @@
-//! The cost of requests to the API server: linear in their size, and paid by their sender alone.
+//! Tests that the cost of a request to the API server is linear in its size, and affects only its
+//! sender.
 //!
-//! These tests measure the server's CPU time and memory, never the time on the clock.
+//! These tests measure the server's CPU time and memory, never wall-clock time.
 
 mod shapes;
 
@@ -43,7 +44,7 @@ impl MeasuredServer {
         let folder = tempfile::tempdir().expect("a folder");
         let (store_port, path) = (free_ports(), folder.path());
         let store = Process::server(engram(), &["server"], &path.join("store"), store_port).await;
-        // A webhook calls back with `TOKEN`.
+        // The test webhook uses `TOKEN` to call back into the API server.
         let tokens = format!("ann,ann,1\njoe,joe,2\n{TOKEN},ann,1\n");
         std::fs::write(path.join("tokens"), tokens).expect("written");
         // On one processor, the server starts its smallest number of threads.
@@ -121,7 +122,7 @@ impl MeasuredServer {
         kib.trim_end_matches(" kB").parse::<u64>().expect("a number") / 1024
     }
 
-    /// Sends the requests of a shape, and returns the CPU time of the last one.
+    /// Sends the requests of a test case, and returns the CPU time of the last request.
     async fn measure(&self, shape: &shapes::Shape, count: usize) -> u64 {
         let (name, mut requests) = (shape.name, (shape.requests)(count));
         let last = requests.pop().expect("one request");
@@ -158,7 +159,7 @@ async fn cpu_time_grows_linearly_with_the_size_of_a_request() {
         [shapes::of_pods, shapes::of_other_kinds, shapes::of_definitions, shapes::of_changes];
     for shape in &Vec::from_iter(groups.into_iter().flat_map(|group| group())) {
         let mut times_ms = Vec::new();
-        // The server's background work can spoil a measurement, but not three.
+        // Try three times, because the server's background work can distort a single measurement.
         while times_ms.len() < 3 {
             let small = server.measure(shape, shape.count).await;
             let large = server.measure(shape, 10 * shape.count).await;
@@ -247,7 +248,7 @@ async fn a_webhook_can_make_a_large_request_as_the_user_that_waits_for_it() {
         assert_eq!(reply.code, 201, "{:.500}", reply.text);
     }
     webhook.answers("/w", Reply::CallBack(server.api.port, format!("{CONFIG_MAPS}/large")));
-    // A patch with `copy` takes all of its user's budget.
+    // A JSON patch with `copy` takes its user's whole budget for expensive requests.
     let copy = r#"[{"op": "copy", "from": "/metadata/labels", "path": "/data"}]"#;
     let path = format!("{CONFIG_MAPS}/small?dryRun=All");
     let patch = Request::new("PATCH", &path, "application/json-patch+json", copy);
@@ -307,7 +308,8 @@ async fn a_get_that_waits_for_a_revision_holds_no_budget() {
     assert_eq!(server.send("ann", &creation).await.code, 201);
     let path = format!("{CONFIG_MAPS}/large");
     assert_eq!(server.send("ann", &Request::get(&path)).await.code, 200);
-    // Each waits for three seconds. Three at a time would not finish within their timeout.
+    // Each request waits for three seconds. If they held a budget and ran three at a time, they
+    // would not finish within their timeout.
     let path = format!("{path}?resourceVersion=99999999&timeout=10s");
     let get = Request { accept: YAML, ..Request::get(&path) };
     for reply in futures::future::join_all((0..15).map(|_| server.send("ann", &get))).await {

@@ -65,7 +65,8 @@ async fn the_scheduler_asks_extenders_preempts_and_reserves_under_its_own_accoun
     let _controllers = Process::once_logged(child, port, "leading").await;
     kubectl.until("get serviceaccounts", "default").await;
     apply(&kubectl, OBJECTS).await;
-    // Once all three nodes fail by their size, the scheduler knows them as ready.
+    // Once all three nodes are rejected for lack of CPU, the scheduler is known to see them as
+    // ready.
     pod(&kubectl, "huge", "cpu: 99", "").await;
     kubectl.until("get pod huge -o jsonpath={.status}", "3 Insufficient cpu").await;
 
@@ -113,8 +114,8 @@ async fn pod(kubectl: &Kubectl, name: &str, limits: &str, spec: &str) {
     apply(kubectl, &format!("{{{head}, spec: {{containers: [{container}], {spec}}}}}")).await;
 }
 
-/// Starts an extender that refuses `node-1`, prefers `node-3` and allows preemption only there.
-/// Returns its URL and the bindings that it was asked for.
+/// Starts an extender that rejects `node-1`, prefers `node-3` and allows preemption only there.
+/// Returns its URL and the bind requests that it receives.
 async fn extender() -> (String, Arc<Mutex<Vec<Value>>>) {
     let listener = TcpListener::bind("127.0.0.1:0").await.expect("a port");
     let url = format!("http://{}/x", listener.local_addr().expect("an address"));

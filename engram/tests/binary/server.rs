@@ -1,4 +1,4 @@
-//! `engram server` as a driver of etcd binaries meets it.
+//! Tests `engram server` as a tool that manages etcd binaries would use it.
 
 use std::collections::BTreeMap;
 use std::future::ready;

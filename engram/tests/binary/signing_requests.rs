@@ -1,4 +1,4 @@
-//! Certificates that people and nodes ask the cluster for.
+//! Tests CertificateSigningRequests from users and nodes.
 
 use std::path::Path;
 
@@ -7,7 +7,8 @@ use rcgen::{CertificateParams, DnType, KeyPair};
 use crate::kubernetes::Kubectl;
 use crate::support::{Process, free_ports};
 
-/// Asks for a certificate; gives what kubectl said. The key is left in the folder.
+/// Creates a CertificateSigningRequest, and returns kubectl's exit code and output. The private key
+/// is left in the folder.
 async fn ask(
     kubectl: &Kubectl,
     folder: &Path,
@@ -23,7 +24,7 @@ async fn ask(
     let file = |end: &str| folder.join(format!("{object}.{end}"));
     std::fs::write(file("key"), key.serialize_pem()).expect("written");
     std::fs::write(file("csr"), request).expect("written");
-    // kubectl writes files as the API wants them.
+    // Use kubectl to encode the file in base64, as the API requires.
     let encode = format!(
         "create secret generic x --dry-run=client --from-file=x={} -o jsonpath={{.data.x}}",
         file("csr").display()
@@ -78,7 +79,7 @@ async fn nobody_becomes_an_administrator_by_a_request() {
     ask(&kubectl, folder.path(), "odd", odd).await;
     kubectl.ok("certificate approve odd").await;
     kubectl.until("get csr odd", "Approved,Failed").await;
-    // What a node asks for needs no person.
+    // A node's request is approved automatically.
     let node = ["system:nodes", "system:node:n1", signer];
     ask(&kubectl, folder.path(), "node", node).await;
     kubectl.until("get csr node", "Approved,Issued").await;

@@ -1,4 +1,4 @@
-//! Simulated nodes as kubectl users meet them: failing pods, resizes, metrics and node groups.
+//! Tests simulated nodes with kubectl: failing pods, resizes, metrics and node groups.
 
 use crate::kubernetes::Kubectl;
 use crate::support::{Process, free_ports};
@@ -10,7 +10,7 @@ metadata: {name: small, annotations: {engram.dev/simulated: added}}
 status: {allocatable: {cpu: '2'}}
 ";
 
-/// A cluster with one node of two CPUs.
+/// Starts a cluster with one node that has two CPUs.
 async fn start() -> (Kubectl, (Process, tempfile::TempDir)) {
     let folder = tempfile::tempdir().expect("a folder");
     let (dev, _) = Process::dev(folder.path(), free_ports(), &["--sim-nodes", "0"]).await;
@@ -21,7 +21,7 @@ async fn start() -> (Kubectl, (Process, tempfile::TempDir)) {
     (kubectl, (dev, folder))
 }
 
-/// The part of a pod that asks for so much CPU.
+/// Returns a partial pod that requests this much CPU.
 fn asking(cpu: &str) -> serde_json::Value {
     serde_json::json!({"spec": {"containers": [
         {"name": "c", "image": "web", "resources": {"requests": {"cpu": cpu}}},

@@ -1,4 +1,4 @@
-//! The spans that a collector receives, compared with those of the real etcd.
+//! Compares the trace spans that a collector receives from Engram with those from etcd.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
@@ -19,13 +19,13 @@ use wire::{AttributeValue, ExportRequest, ExportResponse, KeyValue, Span};
 use crate::support::{PATIENCE, Process, command, engram, free_ports};
 use crate::tls::{etcdctl, flags};
 
-/// What ours are written with: the real etcd's are read with the same, so that a wrong number of a
-/// field would be seen.
+/// The message definitions with which Engram encodes spans. etcd's spans are decoded with them too,
+/// so a wrong field number would be noticed.
 #[path = "../../../server/src/spans/wire.rs"]
 #[expect(dead_code, reason = "a collector has no use for the names of what is sent")]
 mod wire;
 
-/// One span as a collector sees it: its resource, its scope's name, itself.
+/// A span as a collector receives it: its resource attributes, its scope name and the span itself.
 type CollectedSpan = (BTreeMap<String, String>, String, Span);
 
 /// A collector that forwards the spans it receives to a channel.
@@ -42,7 +42,7 @@ impl tonic::server::UnaryService<ExportRequest> for Collector {
             for of_scope in of_resource.scope_spans {
                 let scope = of_scope.scope.unwrap_or_default().name;
                 for span in of_scope.spans {
-                    // The test has stopped reading.
+                    // The send fails only if the test has stopped reading.
                     drop(self.0.send((resource.clone(), scope.clone(), span)));
                 }
             }
@@ -106,7 +106,7 @@ async fn traced(
     Process::once_logged(child, port, "ready to serve client requests").await
 }
 
-/// What a call's span says, without what differs from run to run.
+/// The contents of a call's span, without the values that differ from run to run.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 struct SpanSummary {
     name: String,
@@ -144,7 +144,8 @@ fn says(span: Span, port: u16) -> SpanSummary {
     }
 }
 
-/// A put whose caller has a span of its own, or says that it wants none.
+/// Sends a put with a `traceparent` header, which marks the caller's trace as sampled or not
+/// sampled.
 async fn put_within(process: &Process, key: &str, traceparent: &'static str) {
     let key = key.to_owned().into();
     let mut request = Request::new(pb::PutRequest { key, ..Default::default() });
@@ -152,7 +153,7 @@ async fn put_within(process: &Process, key: &str, traceparent: &'static str) {
     process.kv().await.put(request).await.expect("accepted");
 }
 
-/// Receives spans until both instances have sent `wanted` spans of calls; returns those of each
+/// Receives spans until both instances have sent `wanted` call spans, and returns the spans of each
 /// instance.
 async fn spans_from_both(
     received: &mut mpsc::UnboundedReceiver<CollectedSpan>,
@@ -262,7 +263,7 @@ async fn undisturbed(folder: &Path, collector: &str) {
     let mut process = traced(engram(), Some("server"), &folder.join("data"), port, &more).await;
     let mut kv = process.kv().await;
     let mut slowest = Duration::ZERO;
-    // More than the queue holds.
+    // Send more requests than the span queue holds.
     for _ in 0..3000 {
         let began = Instant::now();
         let request =

@@ -1,4 +1,5 @@
-//! Startup as in etcd: operators' files, flags and addresses, and the notification of readiness.
+//! Tests that startup is compatible with etcd: configuration files, flags, addresses and the
+//! readiness notification.
 
 use std::os::unix::net::UnixDatagram;
 use std::path::Path;
@@ -17,8 +18,8 @@ async fn from_file(folder: &Path, text: impl AsRef<[u8]>, port: u16) -> Process 
     engram_server(vec![format!("--config-file={}", file.display())], port).await
 }
 
-/// The keys of etcd's own sample (`etcd.conf.yml.sample`) with the values it has them with; the
-/// test's folder and ports are filled in.
+/// Returns etcd's sample configuration (`etcd.conf.yml.sample`), with the test's folder and ports
+/// filled in.
 fn sample(folder: &Path, port: u16) -> String {
     let (client, peer) =
         (format!("http://localhost:{port}"), format!("http://localhost:{}", port + 1));
@@ -58,7 +59,7 @@ async fn etcds_own_sample_file_starts_also_as_editors_of_windows_save_it() {
     assert_eq!(process.get("a").await.as_deref(), Some("1"));
 }
 
-/// The quota that a member reports, in bytes.
+/// Returns the quota that a member reports, in bytes.
 async fn quota(process: &Process) -> i64 {
     let mut client =
         services::etcdserverpb::maintenance_client::MaintenanceClient::new(process.channel().await);
@@ -104,7 +105,8 @@ async fn a_member_whose_peer_url_was_moved_starts_with_its_old_flags() {
     let request = pb::MemberUpdateRequest { id, peer_urls: vec![moved.clone()] };
     members.member_update(request).await.expect("updated");
     process.end(Signal::TERM).await;
-    // The documented way: the new URL to listen on, and all else as the unit file has it.
+    // Follow the documented procedure: change the peer URL flags, and leave all other flags as they
+    // were.
     let mut words = flags(folder.path(), "http", port, "");
     for word in ["--listen-peer-urls", "--initial-advertise-peer-urls"] {
         words.extend([word.to_owned(), moved.clone()]);
@@ -150,12 +152,12 @@ async fn a_member_on_all_addresses_advertises_one_that_can_be_dialled() {
     assert!(!urls[0].contains("0.0.0.0"), "nobody could dial {urls:?}");
 }
 
-/// Whether the system probes the connections of a local port when they are idle.
+/// Returns whether TCP keepalive is active on a connection of this local port.
 fn is_probed(port: u16) -> bool {
     let sockets = std::fs::read_to_string("/proc/net/tcp").expect("Linux tells");
     let local = format!(":{port:04X}");
     let mut sockets = sockets.lines().map(|line| line.split_whitespace().collect::<Vec<_>>());
-    // Established (01), with a timer for probes (02).
+    // Look for an established socket (01) with a keepalive timer (02).
     sockets.any(|socket| {
         socket[1].ends_with(&local) && socket[3] == "01" && socket[5].starts_with("02:")
     })
@@ -170,7 +172,7 @@ async fn idle_clients_are_probed_by_tcp_as_with_etcd() {
     let _idle = process.channel().await;
     let deadline = std::time::Instant::now() + PATIENCE;
     let mut pause = tokio::time::interval(std::time::Duration::from_millis(20));
-    // While bytes are not acknowledged yet another timer runs.
+    // Retry, because a different timer runs while sent bytes are unacknowledged.
     while !is_probed(port) {
         assert!(std::time::Instant::now() < deadline, "no probes");
         pause.tick().await;
@@ -196,7 +198,7 @@ async fn systemd_is_told_that_the_member_serves() {
     process.put("a", "1").await;
 }
 
-/// Probes in containers call etcdctl, and scripts read what it says.
+/// Container probes call etcdctl and scripts parse its output, so the output must match.
 #[tokio::test]
 #[ignore = "needs etcd"]
 async fn called_etcdctl_or_etcdutl_it_answers_as_those_do() {

@@ -1,5 +1,5 @@
-//! The API server's storage over this store: the suite that every storage must pass, and caches
-//! over three members.
+//! Tests the API server's storage on Engram's store: the suite that every storage must pass, and
+//! watch caches over three members.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -33,7 +33,7 @@ async fn the_store_behaves_as_a_storage_must() {
     suite::run(storage(&[server.port])).await;
 }
 
-/// Writes a key on the condition that it is absent, until it is known to be there.
+/// Creates a key, retrying until it is known to exist.
 async fn create(storage: &EtcdStorage, key: &str) -> Revision {
     let name = key.rsplit('/').next().unwrap_or(key);
     let value = format!(r#"{{"kind":"Thing","metadata":{{"name":"{name}"}}}}"#);
@@ -41,7 +41,7 @@ async fn create(storage: &EtcdStorage, key: &str) -> Revision {
     loop {
         match storage.create(key, value.clone().into(), None).await {
             Ok(WriteOutcome::Done { revision }) => return revision,
-            // An earlier try was done after all, though its outcome was unknown.
+            // An earlier attempt with an unknown outcome was applied after all.
             Ok(WriteOutcome::Changed { current: Some(current), .. }) => return current.revision,
             Err(StorageError::Unavailable { outcome, .. }) => {
                 assert!(matches!(outcome, WriteCertainty::Unknown | WriteCertainty::NotApplied));
@@ -66,7 +66,7 @@ async fn three_caches_over_three_members_are_as_one_while_their_leader_dies() {
     let folder = tempfile::tempdir().expect("a folder");
     let mut members = quorum(folder.path(), 3).await;
     let ports: Vec<u16> = members.iter().map(|member| member.port).collect();
-    // Each cache prefers another member, as three API servers do.
+    // Each cache prefers a different member, as three API servers do.
     let turned = |first: usize| -> Vec<u16> { (0..3).map(|at| ports[(first + at) % 3]).collect() };
     let storages: Vec<_> = (0..3).map(|first| storage(&turned(first))).collect();
     let caches: Vec<_> = storages.iter().map(cache).collect();

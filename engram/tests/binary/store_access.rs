@@ -1,5 +1,5 @@
-//! `engram dev --store-access=owner`, the default with `--containers`, as other local users meet
-//! it. `jepsen-like-tests/cluster/node/one-machine.sh` tests it with pods.
+//! Tests how `engram dev --store-access=owner`, the default with `--containers`, treats other local
+//! users. `jepsen-like-tests/cluster/node/one-machine.sh` tests it with pods.
 
 use std::fs::Permissions;
 use std::os::unix::fs::PermissionsExt as _;
@@ -70,7 +70,7 @@ async fn every_user_is_served_by_default_and_the_user_of_sudo_always() {
     }
 }
 
-/// The kernel reports a socket that has been closed as root's.
+/// The kernel reports a closed socket as owned by root, which must not grant access.
 #[tokio::test]
 #[ignore = "needs root"]
 async fn a_user_who_hangs_up_at_once_is_not_taken_for_root() {

@@ -1,4 +1,5 @@
-//! `engram ctl` and the API server's storage skip endpoints that are learners or fall silent.
+//! Tests that `engram ctl` and the API server's storage skip endpoints that are learners or stop
+//! responding.
 
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
@@ -19,7 +20,7 @@ const MARKED_LEASE: (i64, [u8; 6]) = (1 << 28, [0x08, 0x80, 0x80, 0x80, 0x80, 0x
 const SILENT: &str = "the endpoint does not respond";
 const LONG_TIMEOUT: &str = "--command-timeout=30s --dial-timeout=30s";
 
-/// What a proxy does after it has forwarded the first marked request.
+/// The fault that a proxy injects after it has forwarded the first marked request.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Trap {
     Nothing,
@@ -33,9 +34,9 @@ enum Trap {
 struct Proxies {
     trap: Trap,
     member_port: u16,
-    /// The proxy of each marked request.
+    /// The index of the proxy that forwarded each marked request.
     marked: Mutex<Vec<usize>>,
-    /// The proxy that forwards nothing any more.
+    /// The index of the frozen proxy, which forwards nothing.
     frozen: Mutex<Option<usize>>,
 }
 
@@ -249,7 +250,7 @@ async fn the_api_server_moves_its_watch_and_its_calls_off_a_silent_endpoint() {
 async fn a_learner_is_skipped_and_members_are_changed_by_name() {
     let folder = tempfile::tempdir().expect("a folder");
     let ((voter, at), port) = (server(folder.path()).await, free_ports());
-    // The name is also a valid id.
+    // The member name `db` is also a valid hexadecimal ID.
     let peer_urls = format!("--peer-urls=http://127.0.0.1:{}", port + 1);
     let added = ctl(&at, &format!("member add db {peer_urls} --learner {LONG_TIMEOUT}")).await;
     let variables = added.lines().filter_map(|line| line.split_once('='));

@@ -1,4 +1,4 @@
-//! The API server over a store that asks for client certificates.
+//! Tests the API server against a store that requires client certificates.
 
 use std::path::{Path, PathBuf};
 
@@ -37,7 +37,8 @@ impl StoreCertificates {
         flags(&self.path("data"), "https", self.port, &more)
     }
 
-    /// Of two equal flags the last one counts.
+    /// Returns the API server's command line. Flags in `more` override the defaults, because the
+    /// last occurrence of a flag wins.
     fn apiserver_line(&self, more: &str) -> String {
         let (folder, port) = (self.folder.path().display(), self.port);
         format!(
@@ -49,7 +50,7 @@ impl StoreCertificates {
         )
     }
 
-    /// An API server that has logged this text.
+    /// Starts an API server and waits until it has logged this text.
     async fn apiserver(&self, more: &str, logs: &str) -> Process {
         let line = self.apiserver_line(more);
         let words: Vec<&str> = line.split_whitespace().collect();

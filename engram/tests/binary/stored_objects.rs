@@ -1,4 +1,5 @@
-//! An API server on a store that holds old or unreadable objects, or that is restored under it.
+//! Tests an API server whose store holds old or unreadable objects, or is restored from a snapshot
+//! while the server runs.
 
 use std::path::Path;
 use std::process::Stdio;
@@ -134,9 +135,9 @@ async fn an_unreadable_pod_keeps_protecting_the_claims_of_its_namespace() {
     kubectl.until("get pvc data", "NotFound").await;
 }
 
-/// Restores a store under an API server and its controllers. `etcd` is the folder of etcd's
-/// programs, if they are to be used. With `writes`, the store passes the API server's revision
-/// before they meet again.
+/// Restores a store while an API server and its controllers run. `etcd` is the folder of etcd's
+/// binaries, if etcd is to be used. With `writes`, the restored store passes the API server's last
+/// revision before they reconnect.
 async fn restore_under_api_server(etcd: Option<&Path>, writes: usize) {
     let (folder, port) = (tempfile::tempdir().expect("a folder"), free_ports());
     let start = async |name: &str| {

@@ -1,4 +1,4 @@
-//! The binary as a process, and plain clients of it.
+//! Helpers that run the binary as a process, and simple clients for it.
 
 use std::path::Path;
 use std::process::{ExitStatus, Stdio};
@@ -13,11 +13,12 @@ use tokio::io::{AsyncBufReadExt as _, AsyncReadExt as _, BufReader};
 use tokio::process::{Child, Command};
 use tonic::transport::Channel;
 
-/// Long enough for a loaded machine; nothing waits this long when things work.
+/// The timeout for test steps. It is long enough for a loaded machine; a passing test never waits
+/// this long.
 pub(crate) const PATIENCE: Duration = Duration::from_secs(30);
 
-/// A client port whose next one is free too, and the same 100 and 200 higher; 300 higher there is
-/// one for the Kubernetes API.
+/// Returns a free client port for which the ports at +1, +100, +101, +200 and +201 are free too,
+/// and +300 for the Kubernetes API.
 pub(crate) fn free_ports() -> u16 {
     programs::free_port_with(&[1, 100, 101, 200, 201, 300]).expect("free ports")
 }
@@ -35,7 +36,7 @@ fn flags(data_dir: &Path, port: u16, cluster: &str) -> [String; 6] {
     ]
 }
 
-/// A running `engram`.
+/// A running `engram` process.
 pub(crate) struct Process {
     pub(crate) child: Child,
     pub(crate) port: u16,
@@ -57,7 +58,7 @@ pub(crate) fn engram() -> &'static Path {
     Path::new(env!("CARGO_BIN_EXE_engram"))
 }
 
-/// Runs to the end: exit code, standard output, standard error.
+/// Runs `engram` to completion, and returns its exit code, standard output and standard error.
 pub(crate) async fn run(words: &[&str]) -> (i32, String, String) {
     let output = command(engram(), words).output().await.expect("it runs");
     let text = |bytes: &[u8]| String::from_utf8_lossy(bytes).into_owned();
@@ -65,14 +66,16 @@ pub(crate) async fn run(words: &[&str]) -> (i32, String, String) {
 }
 
 impl Process {
-    /// `engram dev`; its ready text has been read, and says that all of it runs.
+    /// Starts `engram dev`, and returns it with its ready message after checking that all
+    /// components are running.
     pub(crate) async fn dev(data_dir: &Path, port: u16, more: &[&str]) -> (Self, String) {
         let (dev, text) = Self::part_of_dev(data_dir, port, more).await;
         assert!(!text.contains("not served"), "{text}");
         (dev, text)
     }
 
-    /// The same, when a part of it may fail.
+    /// Starts `engram dev` and returns it with its ready message, even if some components failed to
+    /// start.
     pub(crate) async fn part_of_dev(data_dir: &Path, port: u16, more: &[&str]) -> (Self, String) {
         let (data_dir, client_port) = (data_dir.display().to_string(), port.to_string());
         let kube_port = (port + 300).to_string();
@@ -85,7 +88,8 @@ impl Process {
         (Process { child, port }, text)
     }
 
-    /// `engram server` (or what is called so) alone; it is ready.
+    /// Starts a single-member `engram server`, possibly under another program name, and waits until
+    /// it is ready.
     pub(crate) async fn server(program: &Path, first: &[&str], data_dir: &Path, port: u16) -> Self {
         let cluster = format!("default=http://127.0.0.1:{}", port + 1);
         let flags = flags(data_dir, port, &cluster);
@@ -93,8 +97,8 @@ impl Process {
         Self::ready(program, &first.iter().copied().chain(flags).collect::<Vec<_>>(), port).await
     }
 
-    /// One member of a quorum; it is ready, which takes most of the others. Its log stands beside
-    /// its data.
+    /// Starts one member of a cluster and waits until it is ready, which needs a majority of the
+    /// members. Its log file is next to its data directory.
     pub(crate) async fn member(data_dir: &Path, port: u16, name: &str, cluster: &str) -> Self {
         let log = format!("--log-outputs=stderr,{}.log", data_dir.display());
         let flags = flags(data_dir, port, cluster);
@@ -147,7 +151,7 @@ impl Process {
         Some(String::from_utf8_lossy(&kv.value).into_owned())
     }
 
-    /// The cluster's and the member's id.
+    /// Returns the cluster ID and the member ID.
     pub(crate) async fn ids(&self) -> (u64, u64) {
         let request = pb::RangeRequest { key: "a".into(), ..Default::default() };
         let answer = self.kv().await.range(request).await.expect("answered").into_inner();
@@ -161,7 +165,8 @@ impl Process {
         kill_process(pid, signal).expect("it can be signalled");
     }
 
-    /// Asks it to end; how it ended and how long that took.
+    /// Sends a signal and waits for the process to exit. Returns the exit status and the time that
+    /// it took.
     pub(crate) async fn end(&mut self, signal: Signal) -> (ExitStatus, Duration) {
         let began = Instant::now();
         self.signal(signal);
@@ -169,13 +174,14 @@ impl Process {
         (ended.expect("it ends").expect("it can be waited for"), began.elapsed())
     }
 
-    /// Ends it as a power cut does.
+    /// Kills the process without a graceful shutdown.
     pub(crate) async fn kill(&mut self) {
         self.child.kill().await.expect("it can be killed");
     }
 }
 
-/// Reads lines up to and with the one that holds `wanted`; the rest is read and dropped.
+/// Reads lines up to and including the first that contains `wanted`. Later output is read and
+/// discarded.
 async fn until(stream: impl tokio::io::AsyncRead + Unpin + Send + 'static, wanted: &str) -> String {
     let mut lines = BufReader::new(stream).lines();
     let mut text = String::new();

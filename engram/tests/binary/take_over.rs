@@ -1,4 +1,4 @@
-//! A member that starts on the data directory of a real etcd.
+//! Tests starting a member on etcd's data directory.
 
 use std::path::Path;
 
@@ -7,7 +7,7 @@ use rustix::process::Signal;
 use crate::support::{PATIENCE, Process, command, engram, free_ports};
 use crate::tls::{engram_server, etcdctl, flags, started};
 
-/// Runs a tool to its end.
+/// Runs a tool to completion, expects success, and returns its standard error.
 async fn run(program: &Path, line: &str) -> String {
     let words: Vec<&str> = line.split_whitespace().collect();
     let output = command(program, &words).output().await.expect("it runs");
@@ -16,7 +16,7 @@ async fn run(program: &Path, line: &str) -> String {
     text
 }
 
-/// A start that must be refused: the last line on standard error.
+/// Starts a member that must fail to start, and returns the last line of its standard error.
 async fn refused(data_dir: &Path, port: u16, more: &str) -> String {
     let mut words = flags(data_dir, "http", port, more);
     words.insert(0, "server".to_owned());
@@ -38,7 +38,7 @@ async fn a_stopped_etcds_directory_is_taken_over_by_the_start_when_that_is_allow
         etcd.put("a", value).await;
     }
     let before = etcd.ids().await;
-    // A crash: what was only in its log is taken over too.
+    // Crash etcd, to check that data that is only in its WAL is imported too.
     etcd.kill().await;
     let refusal = refused(folder.path(), port, "").await;
     assert!(refusal.contains("engram util import"), "{refusal}");
@@ -54,7 +54,8 @@ async fn a_stopped_etcds_directory_is_taken_over_by_the_start_when_that_is_allow
     let mut process = start().await;
     assert_eq!(process.get("a").await.as_deref(), Some("3"), "it is taken over once");
     process.end(Signal::TERM).await;
-    // As a crash leaves it between the two renames; the flag is gone from the unit file since.
+    // Simulate a crash between the import's two renames, followed by a start without the import
+    // flag.
     let member = folder.path().join("member");
     std::fs::rename(&member, folder.path().join("member.new")).expect("renamed");
     let process = engram_server(flags(folder.path(), "http", port, ""), port).await;
@@ -129,7 +130,7 @@ async fn what_etcdutl_restored_for_several_members_starts_as_one_cluster() {
     assert_eq!(members[0].ids().await.0, members[1].ids().await.0, "one cluster");
 }
 
-/// Each may have another end of the history: only who knows may say which one counts.
+/// Members may have different ends of the history, so the operator must choose the one that counts.
 #[tokio::test]
 #[ignore = "needs etcd"]
 async fn one_of_several_members_is_taken_over_alone_or_not_at_all() {

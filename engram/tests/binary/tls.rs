@@ -1,4 +1,4 @@
-//! TLS of the binary as the real etcdctl meets it, beside the real etcd where both can be asked.
+//! Tests the binary's TLS with etcd's etcdctl, and compares it with etcd where possible.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -15,7 +15,7 @@ use tokio_rustls::client::TlsStream;
 use crate::certificates::{Ca, CertificateSpec, Files};
 use crate::support::{PATIENCE, Process, command, engram, free_ports, run};
 
-/// One line of etcdctl: its exit code and all it printed.
+/// Runs one etcdctl command line, and returns its exit code and all its output.
 pub(crate) async fn etcdctl(peers: &Path, line: &str) -> (i32, String) {
     let mut etcdctl = Command::new(peers.join("etcdctl"));
     etcdctl.args(line.split_whitespace()).env_clear().kill_on_drop(true);
@@ -26,7 +26,8 @@ pub(crate) async fn etcdctl(peers: &Path, line: &str) -> (i32, String) {
     (output.status.code().unwrap_or(-1), text)
 }
 
-/// Retries until a refusal includes its reason: at its deadline etcdctl may not know the reason.
+/// Runs etcdctl, retrying until a failure includes its TLS reason. At its deadline, etcdctl may not
+/// know the reason yet.
 pub(crate) async fn etcdctl_why(peers: &Path, line: String) -> (i32, String) {
     let mut answer = etcdctl(peers, &line).await;
     for _ in 0..15 {
@@ -72,7 +73,8 @@ pub(crate) fn client_flags(ca: &Path, client: Option<&Files>) -> String {
     line
 }
 
-/// The reason in a line of etcdctl, without what differs from run to run.
+/// Extracts the failure reason from etcdctl's output, without the parts that differ from run to
+/// run.
 pub(crate) fn reason(text: &str) -> String {
     let start =
         text.find("authentication handshake failed: ").or_else(|| text.find("error reading"));
@@ -131,8 +133,8 @@ async fn who_is_let_in_and_what_the_others_hear_is_as_with_etcd() {
             };
             let (ours, etcds) = tokio::join!(etcdctl_why(peers, ask(own)), of_etcd);
             assert_eq!((ours.0, etcds.0), (code, code), "{what}: {ours:?} {etcds:?}");
-            // Revoked: etcd hangs up after the handshake, and its client reads an end without a
-            // reason; we say why.
+            // For a revoked certificate, etcd closes the connection after the handshake without a
+            // reason, while Engram reports the reason.
             if what == "revoked" {
                 assert!(ours.1.contains("revoked certificate"), "{ours:?}");
             } else {
@@ -143,7 +145,7 @@ async fn who_is_let_in_and_what_the_others_hear_is_as_with_etcd() {
     futures::future::join_all(asks).await;
 }
 
-/// Dials with TLS, believing this CA, to speak this protocol.
+/// Opens a TLS connection that trusts this CA and negotiates this ALPN protocol.
 pub(crate) async fn dial(
     port: u16,
     ca: &Ca,
@@ -172,14 +174,14 @@ pub(crate) async fn dial(
     TlsConnector::from(Arc::new(config)).connect(name, stream).await
 }
 
-/// One request over TLS; the whole answer, and the certificate that was shown.
+/// Sends one HTTPS request, and returns the whole response and the server's certificate.
 async fn https(port: u16, ca: &Ca, client: Option<&Files>, path: &str) -> (String, Vec<u8>) {
     let mut stream = dial(port, ca, client, b"http/1.1").await.expect("a handshake");
     let shown = stream.get_ref().1.peer_certificates().expect("shown")[0].to_vec();
     let request = format!("GET {path} HTTP/1.1\r\nHost: a\r\nConnection: close\r\n\r\n");
     stream.write_all(request.as_bytes()).await.expect("sent");
     let mut answer = Vec::new();
-    // An end without a closing alert is an end too.
+    // Accept an end of stream without a TLS close_notify alert.
     drop(stream.read_to_end(&mut answer).await);
     (String::from_utf8_lossy(&answer).into_owned(), shown)
 }
@@ -225,7 +227,7 @@ async fn http_is_served_over_tls_and_a_new_certificate_without_a_restart() {
     let (answer, _) = https(metrics, &ca, None, "/metrics").await;
     assert!(answer.contains("etcd_server_has_leader"), "{answer}");
 
-    // Half an exchange: the new certificate does not fit the old key.
+    // Simulate an incomplete rotation: the new certificate does not match the old key.
     let kept = std::fs::read(&server.key).expect("read");
     ca.sign("server", &CertificateSpec::local("second", 2));
     let fitting = std::fs::read(&server.key).expect("read");
@@ -253,7 +255,7 @@ async fn in_the_clear_and_with_tls_on_one_port() {
     assert!(answer.contains("true"), "{answer}");
 }
 
-/// Hands bytes on, so that a member is not where its URL says.
+/// Starts a TCP proxy, so that a member's advertised URL differs from its listen address.
 async fn proxy(to: u16) -> u16 {
     let listener = TcpListener::bind("127.0.0.1:0").await.expect("a port");
     let port = listener.local_addr().expect("bound").port();
@@ -261,7 +263,7 @@ async fn proxy(to: u16) -> u16 {
         while let Ok((mut near, _)) = listener.accept().await {
             tokio::spawn(async move {
                 if let Ok(mut far) = TcpStream::connect(("127.0.0.1", to)).await {
-                    // One end closed: the other is closed too.
+                    // When one side closes, the other side is closed too.
                     drop(tokio::io::copy_bidirectional(&mut near, &mut far).await);
                 }
             });
@@ -270,7 +272,7 @@ async fn proxy(to: u16) -> u16 {
     port
 }
 
-/// Three members whose peers are advertised elsewhere than they listen.
+/// Starts three members whose advertised peer URLs differ from their listen addresses.
 async fn quorum(folder: &Path, more: &[String; 3]) -> Vec<Process> {
     let ports = [free_ports(), free_ports(), free_ports()];
     let mut advertised = Vec::new();
@@ -376,13 +378,13 @@ async fn a_stranger_among_peers_is_rejected_with_etcds_line() {
     process.put("a", "1").await;
 }
 
-/// A handshake with these files, and what comes after it.
+/// Performs a handshake with this client certificate, and returns the result of the first read.
 async fn handshake(port: u16, ca: &Ca, files: &Files) -> std::io::Result<usize> {
-    // Who is not let in hears of it after its own part of the handshake.
+    // A rejected client learns of the rejection only after its own part of the handshake.
     dial(port, ca, Some(files), b"http/1.1").await?.read(&mut [0]).await
 }
 
-/// Waits for a line of a log with these words.
+/// Waits for a log line that contains this text, and returns it.
 pub(crate) async fn in_the_log(log: &Path, wanted: &str) -> String {
     let deadline = Instant::now() + PATIENCE;
     let mut pause = tokio::time::interval(Duration::from_millis(20));
@@ -469,7 +471,8 @@ async fn tls_that_cannot_work_stops_the_start_with_a_reason() {
     }
 }
 
-/// What both programs say to flags that they refuse, without what is about the program.
+/// Engram and etcd must reject invalid TLS flags with the same message, apart from program-specific
+/// text.
 #[tokio::test]
 #[ignore = "needs etcd"]
 async fn versions_and_suites_are_refused_in_etcds_words() {
@@ -504,7 +507,7 @@ async fn versions_and_suites_are_refused_in_etcds_words() {
     }
 }
 
-/// Dials with one version of TLS, and with one suite; whether it was accepted.
+/// Connects with one TLS version and one cipher suite. Returns an error if the server rejects them.
 async fn dial_with(
     port: u16,
     ca: &Ca,

@@ -1,5 +1,5 @@
-//! Unsuitable certificates (not yet valid, expired, without a name, for another host), CAs replaced
-//! while a member runs, and world-readable keys. Compared with the real etcd.
+//! Compares with etcd the handling of unsuitable certificates (not yet valid, expired, without a
+//! name, for another host), of CAs replaced while a member runs, and of world-readable keys.
 
 use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
@@ -8,7 +8,7 @@ use crate::certificates::{Ca, CertificateSpec, Files};
 use crate::support::{Process, engram, free_ports};
 use crate::tls::{client_flags, etcdctl_why, flags, in_the_log, reason, server_flags, started};
 
-/// Engram and the real etcd with the same flags and files.
+/// An Engram server and an etcd server with the same flags and files.
 struct MisfitServers {
     peers: PathBuf,
     ports: [u16; 2],
@@ -34,7 +34,7 @@ impl MisfitServers {
         MisfitServers { peers: peers.to_owned(), ports, log, _processes: [a, b] }
     }
 
-    /// A put: the code, and all that was said.
+    /// Runs a put with etcdctl against one server, and returns the exit code and output.
     async fn ask(&self, port: u16, ca: &Path, client: Option<&Files>) -> (i32, String) {
         let line = client_flags(ca, client);
         let line =
@@ -42,7 +42,8 @@ impl MisfitServers {
         etcdctl_why(&self.peers, line).await
     }
 
-    /// A put of both: the same code, and the same reason; that reason.
+    /// Runs a put against both servers, asserts the same exit code and reason, and returns the
+    /// output for Engram.
     async fn put(&self, what: &str, ca: &Path, client: Option<&Files>, code: i32) -> String {
         let [ours, theirs] = self.ports.map(|port| self.ask(port, ca, client));
         let (ours, theirs) = tokio::join!(ours, theirs);
@@ -108,7 +109,7 @@ async fn clients_with_certificates_that_do_not_fit_are_met_as_by_etcd() {
     let server = ca.sign("server", &CertificateSpec::local("server", 1));
     let usual = CertificateSpec::local("alice", 2);
     let early = ca.sign("early", &CertificateSpec { early: true, ..usual.clone() });
-    // Certificates that stand themselves among the trusted are believed in their time alone.
+    // A certificate that is itself in the trusted file is accepted only during its validity period.
     let itself = ca.sign("itself", &CertificateSpec { early: true, ..usual.clone() });
     let gone = ca.sign("gone", &CertificateSpec { expired: true, ..usual.clone() });
     let trusted = folder.path().join("trusted.pem");
@@ -136,11 +137,12 @@ async fn clients_with_certificates_that_do_not_fit_are_met_as_by_etcd() {
     let rows = rows.into_iter().chain([("of a CA to come", &strange, 1)]);
     let puts = rows.map(|(what, client, code)| both.put(what, &cacert, Some(client), code));
     futures::future::join_all(puts).await;
-    // Half an exchange changes nothing, on either.
+    // A half-written CA file changes nothing on either server.
     let good = ca.sign("good", &usual);
     std::fs::write(&trusted, b"-----BEGIN CERT").expect("written");
     both.put("half an exchange", &ca.file(), Some(&good), 0).await;
-    // Compat: etcd reads its CAs once, and we read them again: the old one's clients are out.
+    // Compat: etcd reads its CAs only once. Engram reloads them, so it rejects the clients of the
+    // old CA.
     std::fs::copy(other.file(), &trusted).expect("copied");
     let asks = [(&strange, [0, 1]), (&good, [1, 0])].map(|(client, codes)| {
         let asked = both.ports.map(|port| both.ask(port, &cacert, Some(client)));

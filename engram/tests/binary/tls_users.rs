@@ -1,5 +1,4 @@
-//! Which user a client certificate authenticates, and when it no longer does, compared with the
-//! real etcd.
+//! Compares with etcd which user a client certificate authenticates, and how revocation works.
 
 use std::path::{Path, PathBuf};
 
@@ -10,7 +9,7 @@ use crate::certificates::{Ca, CertificateSpec, Files};
 use crate::support::{PATIENCE, Process, engram, free_ports};
 use crate::tls::{client_flags, dial, etcdctl, flags, in_the_log, server_flags, started};
 
-/// Engram and the real etcd with the same flags, a log file each.
+/// An Engram server and an etcd server with the same flags, each with its own log file.
 struct TlsServers {
     peers: PathBuf,
     ports: [u16; 2],
@@ -37,7 +36,8 @@ impl TlsServers {
         TlsServers { peers, ports, logs, _processes: [a, b] }
     }
 
-    /// One line of etcdctl to both: the exit code and the last line of what was said.
+    /// Runs one etcdctl command against both servers, and returns each exit code and last line of
+    /// output.
     async fn ask(&self, who: &str, line: &str) -> [(i32, String); 2] {
         let ask = |port: u16| {
             let line = format!(
@@ -53,7 +53,8 @@ impl TlsServers {
         tokio::join!(ask(own), ask(theirs)).into()
     }
 
-    /// The same line with the same answer of both; that answer.
+    /// Runs one etcdctl command against both servers, asserts that the results are equal, and
+    /// returns the result.
     async fn equal(&self, who: &str, line: &str) -> (i32, String) {
         let [own, theirs] = self.ask(who, line).await;
         assert_eq!(own, theirs, "{line}");
@@ -126,7 +127,7 @@ async fn the_common_name_of_a_certificate_is_a_user_as_with_etcd() {
     }
 }
 
-/// What a watch of alice's sees of a put of hers.
+/// Puts a key as the given user, and returns the lines that the same user's watch prints.
 async fn watched(both: &TlsServers, port: u16, who: &str) -> Vec<String> {
     both.equal(who, "put allowed/w 1").await;
     let line =
@@ -144,7 +145,8 @@ async fn watched(both: &TlsServers, port: u16, who: &str) -> Vec<String> {
     seen
 }
 
-/// Asks the JSON gateway with a user's certificate: the first line and the body.
+/// Sends a range request to the JSON gateway with a user's certificate. Returns the status line and
+/// the body.
 async fn range_by_json(port: u16, ca: &Ca, files: &Files) -> (String, String) {
     let mut stream = dial(port, ca, Some(files), b"http/1.1").await.expect("let in");
     let body = r#"{"key":"YWxsb3dlZC9h"}"#;
@@ -155,7 +157,7 @@ async fn range_by_json(port: u16, ca: &Ca, files: &Files) -> (String, String) {
     );
     stream.write_all(request.as_bytes()).await.expect("sent");
     let mut answer = Vec::new();
-    // An end without a closing alert is an end too.
+    // Accept an end of stream without a TLS close_notify alert.
     drop(stream.read_to_end(&mut answer).await);
     let answer = String::from_utf8_lossy(&answer).into_owned();
     let (head, body) = answer.split_once("\r\n\r\n").expect("a head");
@@ -199,7 +201,8 @@ async fn without_a_list_of_the_revoked_nobody_is_let_in_as_with_etcd() {
     put(0, "the list is back").await;
     std::fs::write(&list, b"half a list").expect("written");
     put(1, "the list cannot be read").await;
-    // Also while something else is wrong with the files: a key that does not fit.
+    // Revocation must also work while another file is broken, here a key that does not match its
+    // certificate.
     let key = std::fs::read(&server.key).expect("read");
     ca.revoke(&[2]);
     put(1, "the list names this one").await;

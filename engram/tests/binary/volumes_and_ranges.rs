@@ -1,4 +1,5 @@
-//! Volumes, address ranges and old objects, with each controller under the role of its own account.
+//! Tests the controllers for volumes, address ranges and cleanup of old objects, each running with
+//! the role of its own service account.
 
 use controllers::storage::folders::serve_node;
 use tempfile::TempDir;
@@ -7,7 +8,7 @@ use tokio_util::sync::CancellationToken;
 use crate::kubernetes::{ApiServer, Kubectl};
 use crate::support::{Process, command, engram, free_ports};
 
-/// A control plane without nodes or scheduler: the tests play the kubelets and the drivers.
+/// A control plane without nodes or a scheduler. The tests act as the kubelets and the CSI drivers.
 struct BareControlPlane {
     kubectl: Kubectl,
     port: u16,
@@ -279,7 +280,7 @@ async fn a_claim_gets_a_folder_on_its_node_which_is_reclaimed_by_the_policy() {
     let kept = it.kubectl.ok("get pvc kept -o jsonpath={.spec.volumeName}").await;
     let retain = r#"{"spec":{"persistentVolumeReclaimPolicy":"Retain"}}"#;
     it.kubectl.ok(&format!("patch pv {kept} -p {retain}")).await;
-    // Before their claims: the folders must not be forgotten.
+    // Delete the volumes before their claims, to check that their folders are still reclaimed.
     it.kubectl.ok("delete pv,pvc --all --wait=false").await;
     it.until_field("pv", ".items[*].metadata.name", "").await;
     assert_eq!((folders(), root.join(kept.trim()).is_dir()), (1, true));
@@ -304,7 +305,7 @@ async fn controllers_finish_the_deletions_that_a_failure_interrupted() {
     let lock = "annotations: {control-plane.alpha.kubernetes.io/leader: x}";
     let endpoints = |metadata: &str| format!("Endpoints, metadata: {{name: {metadata}}}");
     it.apply(&[&endpoints("lost"), &endpoints(&format!("lock, {lock}")), &node("a")]).await;
-    // As the API server leaves a finished pod between its two writes.
+    // Store a finished pod as the API server leaves it between the two writes of a deletion.
     let marked = serde_json::json!({
         "apiVersion": "v1", "kind": "Pod",
         "metadata": {"name": "marked", "namespace": "default", "uid": "u",

@@ -1,11 +1,12 @@
-//! StatefulSets, DaemonSets and Jobs as kubectl shows them, each controller under its own role.
+//! Tests StatefulSets, DaemonSets and Jobs through kubectl, with each controller running under its
+//! own role.
 
 use std::path::Path;
 
 use crate::kubernetes::{ApiServer, Kubectl};
 use crate::support::{Process, engram, free_ports};
 
-/// The variable has the characters that Go escapes in JSON.
+/// A pod template whose environment variable contains the characters that Go escapes in JSON.
 const POD: &str = "{metadata: {labels: {app: NAME}}, spec: {containers: [{name: c, image: 'a:1', \
                    env: [{name: E, value: '<&>'}]}]}}";
 const SETS: [&str; 2] = ["statefulset/db", "daemonset/agent"];
@@ -33,7 +34,7 @@ async fn create_sets(kubectl: &Kubectl) {
     kubectl.ok("rollout status statefulset/db").await;
 }
 
-/// Runs a line for both sets, which stand in the place of `SET`, and waits for their rollouts.
+/// Runs a kubectl command for both sets, substituting each for `SET`, and waits for their rollouts.
 async fn change_sets(kubectl: &Kubectl, line: &str) {
     for set in SETS {
         kubectl.ok(&line.replace("SET", set)).await;
@@ -97,7 +98,8 @@ async fn a_take_over_to_or_from_the_real_controllers_restarts_no_pod() {
     let ours = start("ours", engram(), ["controllers", these]);
     create_sets(&kubectl).await;
     let identities = "get pods,controllerrevisions -o jsonpath={.items[*].metadata.uid}";
-    // A new generation shows when the new controller has seen the set.
+    // Patch the spec to create a new generation, which shows when the new controller has observed
+    // the set.
     let touch =
         |limit: u8| format!(r#"patch SET -p {{"spec":{{"revisionHistoryLimit":{limit}}}}}"#);
 
@@ -124,7 +126,7 @@ async fn a_deployment_whose_controller_died_after_creating_a_set_reports_that_se
     let (kubectl, _dev) = start().await;
     kubectl.ok("create deployment web --image=web").await;
     kubectl.ok("rollout status deployment/web").await;
-    // The condition as the rollout before this one left it.
+    // Write the stale condition that the previous rollout would have left.
     let stale = r#"{"status":{"conditions":[{"type":"Progressing","message":"older"}]}}"#;
     kubectl.ok(&format!("patch deployment web --subresource=status -p {stale}")).await;
     let set = kubectl.ok("get replicasets -o jsonpath={.items[0].metadata.name}").await;

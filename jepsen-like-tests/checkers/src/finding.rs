@@ -1,46 +1,47 @@
-//! What a checker found, in words for a person who has not read the checker.
+//! The violations that checkers report, described for a reader who does not know the checker.
 //!
-//! Must not know: how it was found.
+//! Must not know: how a violation was found.
 
 use std::fmt;
 
-/// What a store promises its clients.
+/// A guarantee that a store gives its clients.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Promise {
-    /// Operations take effect in one order that fits real time.
+    /// Operations take effect in a single order that is consistent with real time.
     OneOrder,
-    /// Transactions over several keys take effect in one order that fits real time.
+    /// Transactions over several keys take effect in a single order that is consistent with real
+    /// time.
     StrictlySerializable,
-    /// The revision never falls.
+    /// The store's revision never decreases.
     RevisionRises,
-    /// Each answer shows the store as it was at the answer's revision.
+    /// Each response shows the store as it was at the response's revision.
     AnswersFit,
-    /// A watch begins at the revision that it was opened at.
+    /// A watch begins at its requested start revision.
     WatchBegins,
-    /// A watch leaves out no change, or says that it was compacted.
+    /// A watch delivers every change, or reports that its revision was compacted.
     WatchComplete,
     /// A watch delivers each change once, in order and unaltered.
     WatchInOrder,
     /// A watch delivers the changes of one revision together.
     WatchWhole,
-    /// The changes that a progress notification covers were delivered before it.
+    /// All changes that a progress notification covers are delivered before the notification.
     ProgressCovers,
-    /// A lease lives on while it is renewed in time.
+    /// A lease stays alive as long as it is renewed in time.
     LeaseLives,
     /// A lease that has ended cannot be renewed.
     LeaseEnds,
     /// A jump of a member's wall clock neither ends nor prolongs a lease.
     LeaseIgnoresClock,
-    /// A member whose files are damaged fails, or returns the right values.
+    /// A member with damaged files either fails or returns correct values.
     DamageDetected,
     /// Members that applied the same revisions hold the same data.
     MembersAgree,
-    /// A cluster accepts writes while most of its members run.
+    /// A cluster accepts writes while a majority of its members are running.
     Serves,
 }
 
 impl Promise {
-    /// All promises, in their order.
+    /// All guarantees, in declaration order.
     pub const ALL: [Self; 15] = [
         Self::OneOrder,
         Self::StrictlySerializable,
@@ -59,7 +60,7 @@ impl Promise {
         Self::Serves,
     ];
 
-    /// The promise as a sentence without its full stop.
+    /// Returns the guarantee as a sentence without a full stop.
     #[must_use]
     pub fn says(self) -> &'static str {
         match self {
@@ -86,14 +87,14 @@ impl Promise {
     }
 }
 
-/// A broken promise.
+/// A violation of a guarantee.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Finding {
-    /// Which one.
+    /// The guarantee that was violated.
     pub promise: Promise,
-    /// What happened, in two or three sentences.
+    /// A description of the violation, in two or three sentences.
     pub text: String,
-    /// The operations and events that show it, a line each, in the order of time.
+    /// The operations and events that demonstrate the violation, one per line, in time order.
     pub shown_by: Vec<String>,
 }
 
@@ -103,7 +104,7 @@ impl fmt::Display for Finding {
     }
 }
 
-/// A time of a history as people read it: seconds since its beginning.
+/// A time in a history, which is displayed as seconds since the history began.
 #[derive(Debug, Clone, Copy)]
 pub struct Seconds(
     /// Nanoseconds since the history began.

@@ -1,7 +1,7 @@
 //! The operations of clients and the responses that they received.
 //!
-//! Invariants: values are unique in a history, so that a value names the write it came from; times
-//! are nanoseconds on one monotonic clock of the harness's process.
+//! Invariants: values are unique within a history, so a value identifies the write that produced
+//! it. Times are nanoseconds on one monotonic clock of the harness process.
 //!
 //! Must not know: how operations are sent.
 
@@ -9,86 +9,88 @@ use std::fmt;
 
 use crate::finding::Seconds;
 
-/// Characters of a value that are shown.
+/// The maximum number of characters of a value that are displayed.
 const VALUE_CHARS_MAX: usize = 40;
 
 /// One request of one client.
 #[derive(Debug, Clone)]
 pub struct Operation {
-    /// Which client; it has one operation at a time.
+    /// The client that sent the request. Each client has one operation in flight at a time.
     pub client: usize,
-    /// The key it is about.
+    /// The key that the operation reads or writes.
     pub key: String,
-    /// When it was sent.
+    /// The time at which the request was sent.
     pub invoked_ns: u64,
-    /// When the answer came; `None` if it never did, or said that the outcome is unknown.
+    /// The time at which the response arrived. `None` if there was no response, or if it left the
+    /// outcome unknown.
     pub returned_ns: Option<u64>,
-    /// The revision in the answer's header; 0 without an answer.
+    /// The revision in the response header, or 0 if there was no response.
     pub revision: i64,
-    /// What was asked and answered.
+    /// The request and its result.
     pub action: ClientAction,
 }
 
-/// What was asked, and what the answer said.
+/// A client request together with its result.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum ClientAction {
-    /// A linearizable read and what it found.
+    /// A linearizable read and its result.
     Read {
-        /// The value and its mod revision; `None` is no such key.
+        /// The value and its mod revision, or `None` if the key does not exist.
         found: Option<ReadValue>,
     },
     /// A put of a unique value.
     Write {
-        /// The value.
+        /// The value that is written.
         value: String,
     },
-    /// A put of a unique value if the key is as it was seen.
+    /// A compare-and-swap, which puts a unique value if the key still has the value that the client
+    /// last saw.
     Swap {
-        /// The value the key had when it was seen; `None` is no such key.
+        /// The value that the client last saw, or `None` if the key did not exist.
         expected: Option<String>,
         /// The value to put.
         value: String,
-        /// What the answer said: `None` while unknown.
+        /// The result in the response, or `None` if it is unknown.
         outcome: Option<SwapOutcome>,
     },
-    /// A delete.
+    /// A deletion of the key.
     Delete {
-        /// Whether there was something to delete: `None` while unknown.
+        /// Whether the key existed, or `None` if that is unknown.
         existed: Option<bool>,
     },
 }
 
-/// How a swap ended.
+/// The result of a compare-and-swap.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum SwapOutcome {
-    /// The key was as expected and was written.
+    /// The key had the expected value and was written.
     Done,
-    /// It was not, and this is what it was.
+    /// The key did not have the expected value. This holds its actual value.
     Refused(Option<ReadValue>),
 }
 
 /// A value that was read.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ReadValue {
-    /// The value.
+    /// The value of the key.
     pub value: String,
-    /// The revision of its last change.
+    /// The revision at which the key was last modified.
     pub mod_revision: i64,
 }
 
 /// One change in the store's order, as a watcher receives it.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct StoreChange {
-    /// Its revision.
+    /// The revision of the change.
     pub revision: i64,
-    /// The key.
+    /// The key that changed.
     pub key: String,
-    /// The new value; `None` is a delete.
+    /// The new value, or `None` for a deletion.
     pub value: Option<String>,
 }
 
 impl ClientAction {
-    /// Whether it can change the key.
+    /// Returns whether the action may have changed the key.
     #[must_use]
     pub fn writes(&self) -> bool {
         match self {
@@ -149,7 +151,7 @@ impl fmt::Display for StoreChange {
     }
 }
 
-/// A value as people want to see it: quoted, and the beginning of a long one.
+/// A wrapper that displays a value in quotes, truncated if it is long.
 struct QuotedValue<'a>(&'a str);
 
 impl fmt::Display for QuotedValue<'_> {

@@ -1,33 +1,33 @@
-//! Checks leases against the responses that their clients received: a lease lives while it is
+//! Checks leases against the responses that their clients received: a lease stays alive while it is
 //! renewed in time, and is gone for good once it has ended.
 //!
-//! An acknowledged renewal keeps the lease alive for its time to live, counted from when it was
-//! *sent*: the server cannot have begun to count earlier. A key was deleted no later than when a
-//! watch reported the deletion.
+//! An acknowledged renewal keeps the lease alive for its TTL, counted from when the renewal was
+//! *sent*, because the server cannot have started counting earlier. A key was deleted no later than
+//! when a watch reported the deletion.
 //!
-//! Invariants: times are of one monotonic clock; lateness is no finding, since a lease may live on
-//! after an election.
+//! Invariants: all times come from one monotonic clock. Late expiry is not a violation, because a
+//! lease may live longer after an election.
 //!
-//! Must not know: who renewed.
+//! Must not know: which client renewed a lease.
 
 use super::finding::{Finding, Promise, Seconds};
 
-/// What the server's clock may be fast by, in nanoseconds.
+/// The tolerance for a server clock that runs fast, in nanoseconds.
 const CLOCK_SLACK_NS: u64 = 50_000_000;
 
-/// An answered grant or renewal.
+/// An acknowledged lease grant or renewal.
 #[derive(Debug, Clone, Copy)]
 pub struct LeaseRenewal {
-    /// When it was sent.
+    /// The time at which the request was sent.
     pub sent_ns: u64,
-    /// When the answer came.
+    /// The time at which the response arrived.
     pub returned_ns: u64,
-    /// The time to live in the answer, in seconds.
+    /// The TTL in the response, in seconds.
     pub ttl_s: u64,
 }
 
 impl LeaseRenewal {
-    /// Until when the lease must live for it.
+    /// Returns the time until which this renewal guarantees that the lease is alive.
     fn alive_until_ns(&self) -> u64 {
         self.sent_ns + self.ttl_s * 1_000_000_000
     }
@@ -36,20 +36,20 @@ impl LeaseRenewal {
 /// A lease with one key attached.
 #[derive(Debug, Clone, Default)]
 pub struct LeaseRecord {
-    /// Its id.
+    /// The lease ID.
     pub id: i64,
-    /// The key.
+    /// The key that is attached to the lease.
     pub key: String,
-    /// The grant, and the renewals that the server said had worked.
+    /// The grant and all renewals that the server acknowledged.
     pub renewals: Vec<LeaseRenewal>,
-    /// When its client asked to revoke it, if it did.
+    /// The time at which the client requested the lease's revocation, if it did.
     pub revoked_ns: Option<u64>,
 }
 
-/// What is wrong with the lease, or nothing.
+/// Checks a lease and returns the violation, if any.
 ///
-/// `gone`: when a watch reported the key's deletion, and at which revision; `None` while the key
-/// exists.
+/// `gone` holds the time and revision at which a watch reported the key's deletion, or `None` if
+/// the key still exists.
 #[must_use]
 pub fn check(lease: &LeaseRecord, gone: Option<(u64, i64)>) -> Option<Finding> {
     let (gone_ns, revision) = gone?;
@@ -92,7 +92,7 @@ mod tests {
 
     const SECOND: u64 = 1_000_000_000;
 
-    /// Granted at 0 s and renewed at 2 s, each time for 3 s.
+    /// Returns a lease that was granted at 0 s and renewed at 2 s, each time with a TTL of 3 s.
     fn lease() -> LeaseRecord {
         let renewal =
             |at| LeaseRenewal { sent_ns: at * SECOND, returned_ns: at * SECOND + 9, ttl_s: 3 };

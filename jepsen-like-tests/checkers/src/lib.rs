@@ -1,7 +1,9 @@
-//! Checkers of what clients saw: single keys, transactions, revisions, watches and leases.
+//! Consistency checkers for what clients observed: single keys, transactions, revisions, watches
+//! and leases.
 //!
-//! Invariants: a checker never repairs a history; what it cannot decide within its budget is a
-//! failure of its own, not a pass. Each has histories it must refuse among its tests.
+//! Invariants: a checker never repairs a history. A history that it cannot decide within its budget
+//! is a checker failure, not a pass. The tests of each checker include histories that it must
+//! reject.
 //!
 //! Must not know: servers, faults, sockets.
 

@@ -1,36 +1,36 @@
-//! Linearizability of one key's history: Wing and Gong's search with Lowe's cache of visited
-//! states.
+//! Checks the linearizability of one key's history, using Wing and Gong's search with Lowe's cache
+//! of visited states.
 //!
-//! Revisions are not looked at. A register per key is enough, since linearizability is local: a
+//! Revisions are ignored. One register per key is enough, because linearizability is local: a
 //! history is linearizable if each key's part is (Herlihy and Wing 1990, theorem 1).
 //!
-//! Invariants: an operation without an answer may take effect at any time after it was sent, or
-//! never; the search is exhaustive within its budget.
+//! Invariants: an operation without a response may take effect at any time after it was sent, or
+//! never. The search is exhaustive within its budget.
 //!
-//! Must not know: what the store's revisions say.
+//! Must not know: the store's revisions.
 
 use std::collections::HashSet;
 
 use super::history::{ClientAction, Operation, SwapOutcome};
 
-/// Steps of the search before it gives up.
+/// The maximum number of search steps before the checker gives up.
 const STEPS_MAX: u64 = 20_000_000;
 
-/// Why a history was not accepted.
+/// The reason why a history was not accepted as linearizable.
 #[derive(Debug, PartialEq, Eq)]
 pub enum HistoryRefusal {
-    /// No order explains it; how many operations the longest explanation covers, and the next one.
+    /// No order of the operations explains the history.
     Illegal {
-        /// Operations in the longest explained beginning.
+        /// The number of operations in the longest prefix that could be linearized.
         explained: usize,
-        /// The operation that no explanation got past.
+        /// The operation that no linearization got past.
         stuck_at: String,
     },
-    /// The budget ran out.
+    /// The search used up its step budget without a result.
     Undecided,
 }
 
-/// One end of an operation in time order.
+/// The call or the return of an operation, as a node in a list ordered by time.
 #[derive(Debug, Clone, Copy)]
 struct Moment {
     operation: usize,
@@ -39,7 +39,7 @@ struct Moment {
     previous: usize,
 }
 
-/// The register: the number of the write whose value it holds; 0 is no value.
+/// The state of the register: the number of the write whose value it holds, or 0 for no value.
 type RegisterState = usize;
 
 /// Checks the operations of one key, which starts out absent.
@@ -54,7 +54,7 @@ struct OrderSearch<'a> {
     moments: Vec<Moment>,
     done: Vec<u64>,
     seen: HashSet<(Vec<u64>, RegisterState)>,
-    /// Answers still to be explained.
+    /// The number of completed operations that are not linearized yet.
     owed: usize,
 }
 
@@ -71,7 +71,8 @@ impl<'a> OrderSearch<'a> {
             ends.push((operation.invoked_ns, false, number));
             ends.push((operation.returned_ns.unwrap_or(u64::MAX), true, number));
         }
-        // A return at the moment of another's call came before it: the strictest reading.
+        // If a return and another operation's call have the same time, order the return first. This
+        // is the strictest interpretation.
         ends.sort_by_key(|&(time, is_return, number)| (time, !is_return, number));
         let mut moments = vec![Moment { operation: 0, is_return: false, next: 1, previous: 0 }];
         for (_, is_return, operation) in ends {
@@ -144,7 +145,8 @@ impl<'a> OrderSearch<'a> {
         returns
     }
 
-    /// The register after the operation, if the operation fits the register before it.
+    /// Returns the register's state after the operation, or `None` if the operation is inconsistent
+    /// with the state before it.
     fn after(&self, operation: usize, state: RegisterState) -> Option<RegisterState> {
         let found = |value: Option<&str>| match value {
             None => Some(0),
@@ -187,7 +189,7 @@ impl<'a> OrderSearch<'a> {
         *word = if done { *word | bit } else { *word & !bit };
     }
 
-    /// Takes both ends of an operation out of the list.
+    /// Removes an operation's call and return from the list.
     fn lift(&mut self, call: usize, answer: usize) {
         for at in [call, answer] {
             let Moment { next, previous, operation, .. } = self.moments[at];
@@ -201,7 +203,7 @@ impl<'a> OrderSearch<'a> {
         }
     }
 
-    /// Puts both ends back where they were; the reverse order of [`Self::lift`].
+    /// Reinserts an operation's call and return, undoing [`Self::lift`] in reverse order.
     fn drop_back(&mut self, call: usize, answer: usize) {
         for at in [answer, call] {
             let Moment { next, previous, operation, .. } = self.moments[at];

@@ -1,9 +1,10 @@
-//! The order that revisions claim, against what clients saw: fast, and exact about what is wrong.
+//! Checks client observations against the order of revisions. This check is fast and pinpoints what
+//! is wrong.
 //!
-//! Given the store's own order of changes (what a watch from the beginning delivers), every answer
-//! must agree with it: an acknowledged write is there at its revision, a read shows the key as it
-//! was at the answer's revision, and no answer is older than one that had come before the request
-//! was sent.
+//! Every response must agree with the store's own order of changes, as a watch from the first
+//! revision delivers it. An acknowledged write must appear at its revision, a read must show the
+//! key as it was at the response's revision, and no response may be older than one that arrived
+//! before its request was sent.
 //!
 //! Must not know: where the order came from.
 
@@ -12,7 +13,7 @@ use std::collections::{BTreeMap, HashMap};
 use super::finding::{Finding, Promise};
 use super::history::{ClientAction, Operation, ReadValue, StoreChange, SwapOutcome};
 
-/// The changes of a store from its first revision on, indexed.
+/// An index of a store's changes from its first revision on.
 #[derive(Debug)]
 pub struct Order {
     by_revision: BTreeMap<i64, Vec<StoreChange>>,
@@ -29,12 +30,13 @@ pub struct RevisionGap {
 }
 
 impl Order {
-    /// Indexes the changes; they must be in order, and no revision may be missing after the first.
+    /// Indexes the changes. They must be in order, with no revision missing after the first.
     pub fn new(changes: &[StoreChange]) -> Result<Self, RevisionGap> {
         Self::of(changes, 1)
     }
 
-    /// Indexes the changes of a part of the keys: revisions may be missing, which others made.
+    /// Indexes the changes of a subset of the keys. Revisions that changed other keys may be
+    /// missing.
     pub fn of_some_keys(changes: &[StoreChange]) -> Result<Self, RevisionGap> {
         Self::of(changes, i64::MAX)
     }
@@ -59,20 +61,20 @@ impl Order {
         Ok(order)
     }
 
-    /// The revision that wrote this unique value, if any did.
+    /// Returns the revision that wrote this unique value, if any.
     #[must_use]
     pub fn wrote(&self, value: &str) -> Option<i64> {
         self.by_value.get(value).copied()
     }
 
-    /// How often the key was deleted.
+    /// Returns how many times the key was deleted.
     #[must_use]
     pub fn deletes(&self, key: &str) -> usize {
         let states = self.by_key.get(key).map_or(&[][..], Vec::as_slice);
         states.iter().filter(|(_, value)| value.is_none()).count()
     }
 
-    /// The key as it was at the revision.
+    /// Returns the key's value as of the revision.
     fn at(&self, key: &str, revision: i64) -> Option<ReadValue> {
         let states = self.by_key.get(key)?;
         let until = states.partition_point(|(at, _)| *at <= revision);
@@ -85,13 +87,14 @@ impl Order {
     }
 }
 
-/// Everything that contradicts the order, in words; empty is agreement.
+/// Returns a description of each operation that contradicts the order. The result is empty if all
+/// agree.
 #[must_use]
 pub fn check(order: &Order, operations: &[Operation]) -> Vec<String> {
     findings(order, operations).iter().map(Finding::to_string).collect()
 }
 
-/// Everything that contradicts the order, with the operations that show it.
+/// Returns each contradiction of the order, with the operations that demonstrate it.
 #[must_use]
 pub fn findings(order: &Order, operations: &[Operation]) -> Vec<Finding> {
     let answered = operations.iter().filter(|operation| operation.returned_ns.is_some());
@@ -152,12 +155,13 @@ fn not_there(what: &str, revision: i64, found: Option<&StoreChange>) -> String {
     format!("An acknowledged {what} is lost: revision {revision} holds {found}.")
 }
 
-/// No answer may carry a revision below one that had been returned before the request was sent.
+/// Finds responses whose revision is lower than one that was returned before their request was
+/// sent.
 fn real_time(operations: &[Operation]) -> Vec<Finding> {
     let mut returned: Vec<(u64, &Operation)> =
         operations.iter().filter_map(|op| op.returned_ns.map(|at| (at, op))).collect();
     returned.sort_unstable_by_key(|(at, _)| *at);
-    // From here on each has the newest revision of all that had been returned by then.
+    // Replace each entry with the operation that had returned the highest revision by that time.
     let mut newest: Option<&Operation> = None;
     for (_, operation) in &mut returned {
         if newest.is_none_or(|newest| newest.revision < operation.revision) {

@@ -1,12 +1,14 @@
-//! A watch against the store's order: nothing missing, nothing twice, nothing out of place.
+//! Checks a watch against the store's order of changes: no event may be missing, duplicated or out
+//! of order.
 //!
-//! Must not know: how many streams carried the watch; a resumed watch is one watch.
+//! Must not know: how many streams carried the watch. A resumed watch counts as one watch.
 
 use super::history::StoreChange;
 
-/// What is wrong with a watch that started at `start_revision` on every key, or nothing.
+/// Checks a watch of all keys that started at `start_revision`, and describes the first violation,
+/// if any.
 ///
-/// `complete_to`: the revision up to which the watch must have received every change.
+/// `complete_to` is the revision up to which the watch must have received every change.
 #[must_use]
 pub fn check(
     order: &[StoreChange],

@@ -1,12 +1,13 @@
-//! One watch, response by response, against the store's order of changes.
+//! Checks one watch, response by response, against the store's order of changes.
 //!
-//! The watch receives every change of its keys from its start revision on: each once, in order and
-//! unaltered, and the changes of one revision together. A progress notification means that all
+//! The watch must receive every change of its keys from its start revision on: each once, in order
+//! and unaltered, with the changes of one revision together. A progress notification means that all
 //! changes up to its revision were delivered. A watch that is behind a compaction is cancelled with
-//! the compaction's revision; if it neither receives a change nor is cancelled, it lost the change.
+//! the compaction's revision. If a watch neither receives a change nor is cancelled, it has lost
+//! the change.
 //!
 //! Invariants: the order holds every change of the watched keys from the start revision on. A
-//! stream that broke is the end of a record; the next stream has one of its own.
+//! broken stream ends a record, and the next stream has its own record.
 //!
 //! Must not know: which member sent the responses.
 
@@ -15,70 +16,71 @@ use std::fmt;
 use super::finding::{Finding, Promise, Seconds};
 use super::history::StoreChange;
 
-/// Responses before the wrong one that are shown with it.
+/// The number of preceding responses that are displayed along with a faulty one.
 const SHOWN_BEFORE: usize = 2;
-/// Changes of one response that are shown.
+/// The maximum number of changes displayed per response.
 const SHOWN_CHANGES: usize = 3;
 
-/// The keys from one on, up to and without another.
+/// A half-open range of keys.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct KeyRange {
-    /// The first.
+    /// The first key of the range.
     pub from: String,
-    /// The end; none is the end of all keys.
+    /// The exclusive end of the range, or `None` if the range is unbounded.
     pub to: Option<String>,
 }
 
 impl KeyRange {
-    /// Whether the range holds the key.
+    /// Returns whether the range contains the key.
     #[must_use]
     pub fn holds(&self, key: &str) -> bool {
         *key >= *self.from && self.to.as_deref().is_none_or(|to| key < to)
     }
 }
 
-/// What a response says.
+/// The content of a watch response.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum ResponseKind {
-    /// The watch is there.
+    /// The watch was created.
     Created,
-    /// These changes were made.
+    /// The response delivers these changes.
     Changes(Vec<StoreChange>),
     /// All changes up to the response's revision were delivered.
     Progress,
-    /// The watch has ended, as what it needs was compacted at this revision.
+    /// The watch was cancelled, because the revisions that it needs were compacted at this
+    /// revision.
     Compacted(i64),
 }
 
-/// A response, and when it came.
+/// A watch response and the time at which it arrived.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ResponseRecord {
     /// Nanoseconds since the history began.
     pub at_ns: u64,
-    /// The revision in its header.
+    /// The revision in the response header.
     pub revision: i64,
-    /// What it says.
+    /// The content of the response.
     pub kind: ResponseKind,
 }
 
-/// A watch from its opening to the end of its stream.
+/// The record of a watch, from its creation to the end of its stream.
 #[derive(Debug, Clone)]
 pub struct WatchRecord {
-    /// The member that it was opened on, for display: `m1`.
+    /// The display name of the member that served the watch, such as `m1`.
     pub member: String,
-    /// What is watched.
+    /// The watched keys.
     pub keys: KeyRange,
-    /// The first revision that it must receive.
+    /// The first revision that the watch must receive.
     pub start_revision: i64,
-    /// All responses, in the order in which they came.
+    /// All responses, in order of arrival.
     pub responses: Vec<ResponseRecord>,
-    /// The revision up to which it must have received every change by its end; 0 for a stream that
-    /// broke.
+    /// The revision up to which the watch must have received every change by its end, or 0 if its
+    /// stream broke.
     pub complete_to: i64,
 }
 
 impl WatchRecord {
-    /// The revision of the last change received; 0 before the first.
+    /// Returns the revision of the last change received, or 0 if there was none.
     #[must_use]
     pub fn last_revision(&self) -> i64 {
         let changes = self.responses.iter().rev().find_map(|response| match &response.kind {
@@ -89,7 +91,8 @@ impl WatchRecord {
     }
 }
 
-/// What is wrong with the watch, or nothing; `order` are the store's changes in their order.
+/// Checks a watch and returns the first violation, if any. `order` holds the store's changes in
+/// order.
 #[must_use]
 pub fn check(order: &[StoreChange], watch: &WatchRecord) -> Option<Finding> {
     let mut reading = WatchCursor {
@@ -122,15 +125,15 @@ pub fn check(order: &[StoreChange], watch: &WatchRecord) -> Option<Finding> {
     Some(reading.finding((Promise::WatchComplete, text), last))
 }
 
-/// A broken promise and how it was broken.
+/// A violated guarantee and a description of the violation.
 type Wrong = (Promise, String);
 
 /// A watch's position in the changes that it must receive.
 struct WatchCursor<'a> {
     watch: &'a WatchRecord,
-    /// All changes that it must receive.
+    /// All changes that the watch must receive.
     owed: Vec<&'a StoreChange>,
-    /// How many of them it has received.
+    /// The number of expected changes that the watch has received.
     delivered: usize,
     /// The newest revision that a progress notification covered.
     covered: i64,
@@ -154,7 +157,7 @@ impl<'a> WatchCursor<'a> {
         Some((Promise::WatchWhole, text))
     }
 
-    /// What is wrong with a change that comes next.
+    /// Checks the next received change and returns the violation, if any.
     fn misplaced(&self, change: &StoreChange) -> Option<Wrong> {
         if change.revision < self.watch.start_revision {
             let text = format!("It was told of a change before that: {change}.");
@@ -203,7 +206,8 @@ impl<'a> WatchCursor<'a> {
         Some((Promise::ProgressCovers, text))
     }
 
-    /// A cancellation is right where the watch may still have needed what was compacted.
+    /// Checks a cancellation due to compaction. It is valid only if the watch may still have needed
+    /// a compacted revision.
     fn compacted(&self, revision: i64) -> Option<Wrong> {
         let last = self.delivered.checked_sub(1).map_or(0, |last| self.owed[last].revision);
         let needs = self.watch.start_revision.max(last + 1);
@@ -261,7 +265,7 @@ impl fmt::Display for ResponseRecord {
 mod tests {
     use super::*;
 
-    /// Revisions 2 to 5; revision 4 changes two keys.
+    /// Returns the changes of revisions 2 to 5. Revision 4 changes two keys.
     fn order() -> Vec<StoreChange> {
         [(2, "a"), (3, "b"), (4, "a"), (4, "b"), (5, "a")].map(change).to_vec()
     }
@@ -347,7 +351,8 @@ mod tests {
         assert_eq!(broken(2, &[response_of(&[(2, "a")]), ResponseKind::Compacted(5)]), None);
         let ahead = [response_of(&[(4, "a"), (4, "b")]), ResponseKind::Compacted(5)];
         assert_eq!(broken(4, &ahead), Some(Promise::WatchComplete));
-        // Revision 4 was covered, so that a compaction there takes nothing from the watch.
+        // A progress notification covered revision 4, so a compaction at that revision must not
+        // cancel the watch.
         let of_no_key = KeyRange { from: "c".into(), to: None };
         let covered = [ResponseKind::Progress, ResponseKind::Compacted(4)];
         let record = WatchRecord { keys: of_no_key, ..watch(2, &covered, 0) };

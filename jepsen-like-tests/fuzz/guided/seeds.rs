@@ -1,4 +1,4 @@
-//! Writes each target's sound inputs into a folder of its own under the folder given.
+//! Writes each fuzz target's valid seed inputs to its own subfolder of the given folder.
 
 use std::path::PathBuf;
 

@@ -1,5 +1,6 @@
-//! A database file of etcd: the first byte says whether the rest is the file, one to seal, or rows
-//! to lay out.
+//! Seeds for fuzzing etcd's database file format. The first byte of an input selects whether the
+//! rest is a raw file, a file whose checksums are corrected first, or rows from which a file is
+//! built.
 
 use std::io::Cursor;
 
@@ -10,7 +11,8 @@ use proto::authpb::{Permission, Role, User, UserAddOptions};
 use proto::etcdserverpb::AlarmMember;
 use proto::mvccpb::KeyValue;
 
-/// Files with a few pages, and with one; and the rows of one in which nothing is missing.
+/// Returns the seeds: database files of different sizes, and the rows of a file that has every kind
+/// of content.
 pub(crate) fn seeds() -> Vec<Vec<u8>> {
     let files = [(0, Contents::default()), (3, contents()), (60, Contents::default())];
     let files = files.map(|(revisions, contents)| file(revisions, contents));
@@ -69,7 +71,7 @@ fn contents() -> Contents {
     }
 }
 
-/// A file's rows as they are laid out again.
+/// Encodes a file's rows in the input format from which the fuzz target rebuilds a file.
 fn rows(file: &[u8]) -> Vec<u8> {
     let database = Database::open(file).expect("just written");
     let mut framed = Vec::new();

@@ -1,6 +1,7 @@
-//! Changes sound inputs at random, as long as there is time.
+//! A simple fuzzer that mutates valid inputs at random for a given time.
 //!
-//! Invariant: the inputs follow from the seed; the one that breaks a target is given back.
+//! Invariant: the inputs are determined by the seed, and an input that crashes a target is
+//! returned.
 
 use std::panic::{self, AssertUnwindSafe};
 use std::time::{Duration, Instant};
@@ -10,24 +11,23 @@ use rand_chacha::ChaCha8Rng;
 
 use crate::FuzzTarget;
 
-/// Longest input. *Units*: bytes.
+/// The maximum length of an input. *Units*: bytes.
 const BYTES_MAX: usize = 256 * 1024;
-/// Numbers at which code likes to break.
+/// Boundary values that often trigger bugs.
 const EDGES: &[u64] = &[0, 1, 0x7f, 0x80, 0xff, 0x7fff, 0xffff, 0x7fff_ffff, 0xffff_ffff, u64::MAX];
 
-/// An input that a target did not stand.
+/// An input that made a fuzz target panic.
 #[derive(Debug)]
 pub struct FailingInput {
-    /// The input.
+    /// The bytes of the input.
     pub input: Vec<u8>,
-    /// What the panic said.
+    /// The panic message.
     pub said: String,
 }
 
-/// Gives a target changed inputs for a while; how many it read.
+/// Feeds mutated inputs to a target for the given time. Returns the number of inputs.
 ///
-/// # Errors
-/// The first input that it did not stand.
+/// # Errors Returns the first input that made the target panic.
 pub fn drive(target: &FuzzTarget, seed: u64, time: Duration) -> Result<u64, FailingInput> {
     let mut dice = ChaCha8Rng::seed_from_u64(seed);
     let mut corpus = (target.seeds)();
@@ -43,7 +43,7 @@ pub fn drive(target: &FuzzTarget, seed: u64, time: Duration) -> Result<u64, Fail
         input.truncate(BYTES_MAX);
         read(target, &input)?;
         count += 1;
-        // Some changed inputs go on: changes add up.
+        // Keep some mutated inputs in the corpus, so that mutations accumulate.
         if dice.random_range(0..50) == 0 {
             match corpus.len() < 500 {
                 true => corpus.push(input),
@@ -62,7 +62,7 @@ fn read(target: &FuzzTarget, input: &[u8]) -> Result<(), FailingInput> {
     })
 }
 
-/// One change.
+/// Applies one random mutation to the input.
 fn change(input: &mut Vec<u8>, other: &[u8], dice: &mut ChaCha8Rng) {
     let at = dice.random_range(0..=input.len());
     let rest = input.len() - at;

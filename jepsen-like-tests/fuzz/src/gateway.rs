@@ -1,12 +1,12 @@
-//! A body of the JSON gateway: the first byte says for which path.
+//! Fuzzes request bodies of the JSON gateway. The first byte of an input selects the path.
 
-/// Reads it as the gateway does.
+/// Parses the input as the gateway does.
 pub(crate) fn read(data: &[u8]) {
     let Some((path, body)) = data.split_first() else { return };
     server::fuzz_gateway(usize::from(*path), body);
 }
 
-/// Bodies as clients send them, to every path.
+/// Returns typical client request bodies for every path.
 pub(crate) fn seeds() -> Vec<Vec<u8>> {
     let bodies: [&[u8]; 6] = [
         br#"{"key":"Zm9v","value":"YmFy","lease":"7","prev_kv":true}"#,

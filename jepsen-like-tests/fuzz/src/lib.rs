@@ -1,22 +1,22 @@
 //! Fuzzes the code that parses external input, with arbitrary bytes.
 //!
 //! ```text
-//!   target      what the bytes are                      what must hold besides "no panic"
-//!   requests    commands, one after the other           two stores that apply them are equal
-//!   bbolt       a database file of etcd                 no byte is read as two rows
-//!   wal         files of etcd's Raft log                no byte is read as two entries
-//!   log         segments of the Raft log                what is recovered is recovered again, and
-//!                                                       what is appended then is there
-//!   gateway     a JSON body                             -
+//!   target      input                           what must hold besides "no panic"
+//!   requests    a sequence of commands          two stores that apply them are equal
+//!   bbolt       a database file of etcd         no byte is read as two rows
+//!   wal         files of etcd's Raft log        no byte is read as two entries
+//!   log         segments of the Raft log        recovery is repeatable, and entries
+//!                                               appended after it are kept
+//!   gateway     a JSON body                     -
 //! ```
 //!
-//! Changed bytes do not reach the code behind a checksum. So for bbolt, wal and log, the first byte
+//! Mutated bytes do not reach the code behind a checksum. So for bbolt, wal and log, the first byte
 //! selects whether the rest is read as it is or with its checksums corrected.
 //!
-//! The same targets are driven in two ways: by [`drive`], which changes sound inputs at random (in
-//! `make test`), and by libFuzzer, which follows the code that an input reaches (`make fuzz`).
+//! The same targets run in two ways: under [`drive`], which mutates valid inputs at random (in
+//! `make test`), and under libFuzzer, which is guided by code coverage (`make fuzz`).
 //!
-//! Must not know: how the parts work; only what they promise about bytes.
+//! Must not know: how the fuzzed components work, apart from their guarantees about input.
 
 mod bbolt_file;
 mod drive;
@@ -31,18 +31,18 @@ use std::path::Path;
 
 pub use drive::{FailingInput, drive};
 
-/// One thing that reads bytes.
+/// A parser to fuzz, with its seed inputs.
 #[derive(Debug, Clone, Copy)]
 pub struct FuzzTarget {
-    /// Its name.
+    /// The name of the target.
     pub name: &'static str,
-    /// Gives it bytes. A panic is a finding.
+    /// The function that feeds one input to the parser. A panic indicates a bug.
     pub read: fn(&[u8]),
-    /// Sound inputs, to begin with.
+    /// The function that returns valid inputs from which fuzzing starts.
     pub seeds: fn() -> Vec<Vec<u8>>,
 }
 
-/// All of them.
+/// All fuzz targets.
 pub const TARGETS: &[FuzzTarget] = &[
     FuzzTarget { name: "requests", read: requests::read, seeds: requests::seeds },
     FuzzTarget { name: "bbolt", read: bbolt::fuzz_read, seeds: bbolt_file::seeds },
@@ -53,13 +53,13 @@ pub const TARGETS: &[FuzzTarget] = &[
     FuzzTarget { name: "gateway", read: gateway::read, seeds: gateway::seeds },
 ];
 
-/// The target of this name.
+/// Returns the fuzz target with this name.
 #[must_use]
 pub fn target(name: &str) -> Option<&'static FuzzTarget> {
     TARGETS.iter().find(|target| target.name == name)
 }
 
-/// Writes each target's sound inputs into a folder of its own, for a fuzzer to begin with.
+/// Writes each target's valid seed inputs to its own subfolder, as the initial corpus for a fuzzer.
 pub fn write_seeds(folder: &Path) -> std::io::Result<()> {
     for target in TARGETS {
         let folder = folder.join(target.name);

@@ -1,5 +1,5 @@
-//! A Raft log: the first byte says whether the rest is a segment, one to seal, or records to lay
-//! out.
+//! Seeds for fuzzing the Raft log. The first byte of an input selects whether the rest is a raw
+//! segment, a segment whose checksums are corrected first, or records from which a log is built.
 
 use std::sync::Arc;
 
@@ -11,12 +11,12 @@ use raft::log::{FUZZ_OWNER, Log, LogEntry, LogLimits, MemoryLogFiles, RecordKind
 const LIMITS: LogLimits =
     LogLimits { segment_bytes: 8 * 1024, cached_bytes_max: 200, unsynced_bytes_max: 1 << 20 };
 const FIRST: &str = "0000000000000001.log";
-/// Kinds of what is laid out that are no records.
+/// Markers in the input that control the log's layout and are not record kinds.
 const GROUP_ENDS: u8 = 0;
 const SEGMENT_ENDS: u8 = 6;
 const NUMBERS: u8 = 7;
 
-/// Logs with a few entries, in all three forms.
+/// Returns logs with a few entries, in all three input forms.
 pub(crate) fn seeds() -> Vec<Vec<u8>> {
     let mut seeds = Vec::new();
     for segment in segments() {
@@ -30,7 +30,7 @@ pub(crate) fn seeds() -> Vec<Vec<u8>> {
     seeds
 }
 
-/// A segment with one entry, with two, and so on.
+/// Returns segments with one entry, two entries, and so on.
 fn segments() -> Vec<Vec<u8>> {
     let files = MemoryLogFiles::new();
     let opened = Log::<FuzzEntry>::open(Arc::new(files.clone()), FUZZ_OWNER, LIMITS);
@@ -41,7 +41,8 @@ fn segments() -> Vec<Vec<u8>> {
         log.append(vec![entry], Box::new(|_| ())).expect("entries that follow");
         driver.step_untimed();
         segments.extend(files.bytes(FIRST).map(|mut segment| {
-            // A segment is written ahead with zeros: few of them, so that changes meet the rest.
+            // A segment is preallocated with zeros. Keep only a few of them, so that mutations hit
+            // the actual records.
             let end = segment.iter().rposition(|byte| *byte != 0).map_or(0, |last| last + 1);
             segment.truncate(end.next_multiple_of(512) + 512);
             segment
@@ -50,7 +51,7 @@ fn segments() -> Vec<Vec<u8>> {
     segments
 }
 
-/// Three segments with records of every kind.
+/// Returns the parts of three segments with records of every kind.
 fn parts() -> Vec<(u8, Vec<u8>)> {
     let position = |index: u64| [1_u64.to_le_bytes(), index.to_le_bytes()].concat();
     let entry = |index| {
@@ -86,7 +87,7 @@ fn framed((kind, data): &(u8, Vec<u8>)) -> Vec<u8> {
     [&[*kind][..], &length, data].concat()
 }
 
-/// An entry with a batch that is no batch.
+/// A log entry whose batch payload is arbitrary bytes.
 #[derive(Debug, Clone)]
 struct FuzzEntry {
     index: u64,

@@ -1,4 +1,4 @@
-//! The command line: every target for a while, or one input again.
+//! The command line of the fuzzer, which runs every target for a while or replays one input.
 
 use std::path::PathBuf;
 use std::process::ExitCode;
@@ -9,23 +9,23 @@ use clap::Parser;
 use engram_fuzz::{TARGETS, drive, target};
 use programs::finish;
 
-/// Gives whatever reads bytes from outside bytes that nobody meant.
+/// Fuzz the code that parses external input.
 #[derive(Debug, Parser)]
 #[command(name = "engram-fuzz")]
 struct FuzzArguments {
-    /// Seconds for each target.
+    /// How many seconds to fuzz each target.
     #[arg(long, default_value_t = 5.0)]
     seconds: f64,
-    /// What the inputs are drawn from.
+    /// The random seed from which inputs are generated.
     #[arg(long, default_value_t = 1)]
     seed: u64,
-    /// Only this target.
+    /// Fuzz only this target.
     #[arg(long)]
     only: Option<String>,
-    /// An input that broke the target, once more.
+    /// Replay the input in this file, such as one that crashed the target.
     #[arg(long, requires = "only")]
     input: Option<PathBuf>,
-    /// Writes each target's sound inputs into a folder of its own here, and ends.
+    /// Write each target's seed inputs to a subfolder of this folder, then exit.
     #[arg(long)]
     seeds: Option<PathBuf>,
 }

@@ -22,14 +22,15 @@ use proto::log::{Batch, Command, CommandHeader};
 use store::engine::Memory;
 use store::{AnswerMode, LogId, MemberId, Revision, Store, StoreOptions, validate};
 
-/// etcd's default.
+/// The maximum number of operations in a transaction, which is etcd's default.
 const OPERATIONS_MAX: usize = 128;
-/// More would only take longer.
+/// The maximum number of requests per input. More would only slow down the fuzzer.
 const REQUESTS_MAX: usize = 64;
-/// Rows that a step of compaction removes.
+/// The number of rows that one compaction step removes.
 const COMPACTED_ROWS: usize = 3;
 
-/// Applies what passes to two stores, which must come to the same; and what they wrote opens again.
+/// Applies the valid requests to two stores and checks that both reach the same state, and that
+/// each can be reopened.
 pub(crate) fn read(data: &[u8]) {
     let requests = requests(data);
     let states =
@@ -76,7 +77,7 @@ fn apply(requests: &[FuzzRequest], answers: AnswerMode) -> StoreSummary {
     state
 }
 
-/// Digest, revision, keys, leases.
+/// A summary of a store's state: its digest, revision, key count and lease count.
 type StoreSummary = (String, i64, u64, usize);
 
 fn state(store: &Store) -> StoreSummary {
@@ -107,7 +108,8 @@ fn requests(mut data: &[u8]) -> Vec<FuzzRequest> {
     requests
 }
 
-/// What the door lets through, of every kind that is put into the log.
+/// Decodes a request of the given kind, and returns it if it passes the API's validation. Every
+/// kind that goes into the Raft log is covered.
 fn request(kind: u8, message: &[u8]) -> Option<FuzzRequest> {
     Some(FuzzRequest::Write(match kind % 28 {
         0 => {
@@ -169,7 +171,7 @@ fn read_as<M: Message + Default>(message: &[u8]) -> Option<M> {
     M::decode(message).ok()
 }
 
-/// Conversations as clients hold them.
+/// Returns typical client requests, both individually and as one sequence.
 pub(crate) fn seeds() -> Vec<Vec<u8>> {
     let text = |text: &'static str| Bytes::from_static(text.as_bytes());
     let put = |key, lease| PutRequest {
@@ -231,7 +233,8 @@ pub(crate) fn seeds() -> Vec<Vec<u8>> {
     each.chain([all]).collect()
 }
 
-/// Users, roles and the switch; from then on a user asks.
+/// Returns requests that create a user and a role, enable authentication, and then switch to that
+/// user.
 fn guarded() -> Vec<(u8, Vec<u8>)> {
     let role = || "root".to_owned();
     let user = AuthUserAddRequest {

@@ -1,14 +1,15 @@
-//! A file of etcd's Raft log: the first byte says whether the rest is the file, or records to seal.
+//! Seeds for fuzzing etcd's WAL files. The first byte of an input selects whether the rest is a raw
+//! file or records to which checksums are added.
 
 use bytes::Bytes;
 use etcd_wal::{HardState, SnapshotMark, WalEntry, record_kind, seal};
 use prost::Message as _;
 use proto::etcdserverpb::{InternalRaftRequest, LeaseGrantRequest, PutRequest};
 
-/// Begins the next file, among kinds of records.
+/// A pseudo record kind that starts the next file.
 const NEXT_FILE: i64 = 255;
 
-/// Logs with a few entries, as a file and as records.
+/// Returns logs with a few entries, both as raw files and as records.
 pub(crate) fn seeds() -> Vec<Vec<u8>> {
     let records = records();
     let mut seeds = Vec::new();
@@ -17,7 +18,8 @@ pub(crate) fn seeds() -> Vec<Vec<u8>> {
         seeds.push([&[0][..], &file, &[0; 16]].concat());
         seeds.push([vec![1], records[..until].iter().flat_map(framed).collect()].concat());
     }
-    // The same in two files, the second of which goes on with the chain of the first.
+    // Add the same records split into two files, where the second continues the checksum chain of
+    // the first.
     let (first, second) = records.split_at(6);
     let next = [(NEXT_FILE, Bytes::new()), (record_kind::CHECKSUM, Bytes::new())];
     let parts = first.iter().chain(&next).chain(second);

@@ -1,6 +1,6 @@
-//! How clients reach an endpoint: its URL, the TLS that it wants, and the token of a user.
+//! The connection settings for an endpoint: its URL, its TLS configuration and a user's token.
 //!
-//! Invariants: a connection that was opened with a token sends it with every request; no message
+//! Invariants: a connection that was opened with a token sends it with every request. No message
 //! contains a password.
 //!
 //! Must not know: which requests are sent over a connection.
@@ -25,14 +25,14 @@ use tower::Service;
 
 use crate::trust;
 
-/// How long a connection may take to come about.
+/// The timeout for establishing a connection.
 const CONNECT_DEADLINE: Duration = Duration::from_secs(2);
 const HTTPS_PORT: u16 = 443;
 
-/// A channel whose requests carry the token, where there is one.
+/// A gRPC channel that adds the auth token, if there is one, to every request.
 pub type ClientLine = InterceptedService<Channel, ClientToken>;
 
-/// What stands for a user's password in requests.
+/// An interceptor that adds a user's auth token to requests.
 #[derive(Debug, Clone, Default)]
 pub struct ClientToken(Option<MetadataValue<Ascii>>);
 
@@ -45,7 +45,7 @@ impl Interceptor for ClientToken {
     }
 }
 
-/// The way to one endpoint.
+/// The settings for connecting to one endpoint.
 #[derive(Debug, Clone)]
 pub struct ClientAccess {
     url: String,
@@ -54,27 +54,27 @@ pub struct ClientAccess {
 }
 
 impl ClientAccess {
-    /// An endpoint without TLS and users.
+    /// Returns the settings for an endpoint without TLS or authentication.
     #[must_use]
     pub fn plain(url: &str) -> Self {
         Self { url: url.to_owned(), tls: None, token: ClientToken::default() }
     }
 
-    /// These endpoints, without TLS and users.
+    /// Returns the settings for several endpoints without TLS or authentication.
     #[must_use]
     pub fn all_plain(urls: &[String]) -> Vec<Self> {
         urls.iter().map(|url| Self::plain(url)).collect()
     }
 
-    /// An endpoint with TLS.
+    /// Returns the settings for an endpoint with TLS.
     #[must_use]
     pub fn with_tls(url: &str, tls: Arc<ClientConfig>) -> Self {
         Self { tls: Some(tls), ..Self::plain(url) }
     }
 
-    /// The same for the user that this token was given to.
+    /// Adds a user's auth token to the settings.
     ///
-    /// *Errors*: the token holds bytes that no header may have.
+    /// *Errors*: the token contains bytes that are invalid in a header.
     pub fn as_user(mut self, token: &str) -> Result<Self> {
         let mut value: MetadataValue<Ascii> = token.parse()?;
         value.set_sensitive(true);
@@ -82,13 +82,14 @@ impl ClientAccess {
         Ok(self)
     }
 
-    /// Its URL.
+    /// Returns the endpoint's URL.
     #[must_use]
     pub fn url(&self) -> &str {
         &self.url
     }
 
-    /// A line that is opened by its first request, and again whenever it breaks.
+    /// Returns a channel that connects on its first request and reconnects whenever the connection
+    /// breaks.
     pub fn line_when_asked(&self) -> Result<ClientLine> {
         let endpoint = self.endpoint()?;
         Ok(self.line(match &self.tls {
@@ -97,17 +98,18 @@ impl ClientAccess {
         }))
     }
 
-    /// A line that is open.
+    /// Connects to the endpoint and returns the open channel.
     pub async fn dial(&self) -> Result<ClientLine> {
         self.connect(&self.endpoint()?).await
     }
 
-    /// A connection on which each stream accepts at most `stream_bytes` of unread data.
+    /// Opens a connection on which each stream accepts at most `stream_bytes` of unread data.
     pub async fn dial_narrow(&self, stream_bytes: u32) -> Result<ClientLine> {
         self.connect(&self.endpoint()?.initial_stream_window_size(stream_bytes)).await
     }
 
-    /// Connects; does not wait for a server that accepts the connection but does not speak HTTP/2.
+    /// Connects with a timeout, so that a server that accepts the connection but does not speak
+    /// HTTP/2 cannot block the caller.
     async fn connect(&self, endpoint: &Endpoint) -> Result<ClientLine> {
         let connecting = async {
             match &self.tls {
@@ -134,7 +136,7 @@ impl ClientAccess {
     }
 }
 
-/// Opens the connections of a line that wants TLS.
+/// A connector that opens the TLS connections of a channel.
 struct TlsConnector(Arc<ClientConfig>);
 
 impl Service<Uri> for TlsConnector {

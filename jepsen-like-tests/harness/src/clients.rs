@@ -1,9 +1,9 @@
-//! Unmodified client libraries, each driven by a small program the way its documentation shows,
-//! against the real etcd and against Engram.
+//! Runs unmodified client libraries against etcd and against Engram. A small program drives each
+//! library the way its documentation shows.
 //!
-//! Invariants: a program prints a line for each of its steps, `ok NAME what` or `FAIL NAME why`;
-//! both servers are fresh, and a step passes when the line is an `ok`, and the same on both. A
-//! program that was not fetched is a failure that says what to install.
+//! Invariants: a program prints one line per step, `ok NAME what` or `FAIL NAME why`; both servers
+//! are fresh, and a step passes if its line is `ok` and identical on both. A program that has not
+//! been fetched is reported as a failure, with installation instructions.
 //!
 //! Must not know: what a program does.
 
@@ -20,18 +20,18 @@ use crate::process::{self, Member, Programs, ServerKind};
 /// How long a program may take.
 const PATIENCE: Duration = Duration::from_secs(120);
 
-/// How many libraries are driven at a time: they wait more than they work.
+/// The number of libraries tested concurrently. Their programs mostly wait rather than compute.
 const AT_ONCE: usize = 4;
 
 /// A library and the program that drives it.
 #[derive(Debug)]
 struct Library {
     name: &'static str,
-    /// The folder in the cache.
+    /// The name of the library's folder in the cache.
     language: &'static str,
-    /// What the machine needs to fetch and to run it.
+    /// The tools that the machine needs to fetch and run the program.
     needs: &'static str,
-    /// What is started, from that folder.
+    /// The command line that starts the program, run from the library's folder.
     command: &'static [&'static str],
 }
 
@@ -42,13 +42,14 @@ const PYTHON: &str = "Python 3.9 or newer (python3 and python3-venv)";
 
 const RUST: &str = "Rust 1.95 or newer, https://rustup.rs";
 
-/// Those that take longest come first.
+/// The libraries to test, slowest first.
 const LIBRARIES: &[Library] = &[
     Library {
         name: "Java jetcd",
         language: "java",
         needs: JAVA,
-        // It is ended before a better compiler, or a collector with threads, would have paid.
+        // The JVM exits before an optimizing compiler or a parallel garbage collector would pay
+        // off.
         command: &[
             "java",
             "-XX:TieredStopAtLevel=1",
@@ -97,21 +98,21 @@ const LIBRARIES: &[Library] = &[
     },
 ];
 
-/// What the libraries saw.
+/// The results of the client library tests.
 #[derive(Debug, Default)]
 pub struct ClientsOutcome {
-    /// Steps that went well, and the same, on both.
+    /// The number of steps that succeeded with the same output on both servers.
     pub passed: u64,
-    /// Steps that did not, in words.
+    /// A description of each step that failed or differed.
     pub failed: Vec<String>,
 }
 
-/// Which libraries are driven: all, or by parts of their names.
+/// A filter that selects the libraries to test by substrings of their names.
 #[derive(Debug, Default)]
 pub struct Choice {
-    /// Only those whose name contains this.
+    /// If set, only libraries whose name contains this text are tested.
     pub only: Option<String>,
-    /// Not those whose name contains this.
+    /// If set, libraries whose name contains this text are skipped.
     pub except: Option<String>,
 }
 
@@ -169,7 +170,7 @@ fn not_fetched(Library { name, language, needs, .. }: &Library) -> String {
     format!("{name} is missing: `make fetch WHAT=clients-{language}` fetches it, and needs {needs}")
 }
 
-/// What a program prints against one fresh server.
+/// Runs a library's program against one fresh server, and returns its output lines.
 async fn on(
     programs: &Programs,
     kind: ServerKind,

@@ -1,6 +1,7 @@
-//! The state digest of each member, read from its status page, compared at one applied index.
+//! Reads each member's state digest from its status page, and compares the digests at the same
+//! applied index.
 //!
-//! Must not know: what the digest is made of.
+//! Must not know: how the digest is computed.
 
 use std::time::{Duration, Instant};
 
@@ -11,14 +12,15 @@ use tokio::net::TcpStream;
 
 use crate::process::POLL;
 
-/// What `GET /engram/state` answers.
+/// The response body of `GET /engram/state`.
 #[derive(Debug, Clone, PartialEq, Eq, Deserialize)]
 struct StatePage {
     applied_index: u64,
     digest: String,
 }
 
-/// Waits until the members are at one applied index, and says whether their digests differ there.
+/// Waits until all members have the same applied index, and returns a description if their digests
+/// differ there.
 pub async fn disagreement(urls: &[String], patience: Duration) -> Result<Option<String>> {
     let deadline = Instant::now() + patience;
     loop {
@@ -42,7 +44,7 @@ async fn state(url: &str) -> Result<StatePage> {
     serde_json::from_str(&body).with_context(|| format!("{url}/engram/state answered {body:?}"))
 }
 
-/// The body of a plain HTTP answer with status 200.
+/// Sends a plain HTTP GET request and returns the body, failing unless the status is 200.
 pub async fn get(url: &str, path: &str) -> Result<String> {
     let address = url.strip_prefix("http://").context("an http URL")?;
     let mut socket = TcpStream::connect(address).await?;

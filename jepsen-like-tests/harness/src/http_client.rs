@@ -1,7 +1,7 @@
-//! As much of an HTTP/1.1 client as the comparison needs: one connection per request, the raw
-//! answer taken apart.
+//! A minimal HTTP/1.1 client for the comparison, which opens one connection per request and parses
+//! the raw response.
 //!
-//! Must not know: what is asked.
+//! Must not know: the contents of the requests.
 
 use std::time::Duration;
 
@@ -9,14 +9,14 @@ use anyhow::{Context, Result, anyhow, bail};
 use tokio::io::{AsyncBufReadExt as _, AsyncReadExt as _, AsyncWriteExt as _, BufReader, Lines};
 use tokio::net::TcpStream;
 
-/// An answer that takes longer is an error of the run.
+/// The timeout for a response. Exceeding it fails the run.
 const DEADLINE: Duration = Duration::from_secs(20);
 
-/// One answer.
+/// A parsed HTTP response.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct GatewayAnswer {
     pub(crate) code: u16,
-    /// Names in lower case.
+    /// The response headers, with names in lower case.
     pub(crate) headers: Vec<(String, String)>,
     pub(crate) body: String,
 }
@@ -27,14 +27,14 @@ impl GatewayAnswer {
     }
 }
 
-/// `host:port` of a member's URL.
+/// Returns the `host:port` part of a member's URL.
 pub(crate) fn address(url: &str) -> &str {
     url.strip_prefix("http://").unwrap_or(url)
 }
 
-/// Asks once and reads the whole answer.
+/// Sends one request and reads the whole response.
 ///
-/// *Errors*: no answer in time, or none that is HTTP.
+/// *Errors*: no response arrives in time, or the response is not valid HTTP.
 pub(crate) async fn ask(
     url: &str,
     method: &str,
@@ -55,9 +55,10 @@ pub(crate) async fn ask(
             body.len()
         )
         .into_bytes();
-        // In one piece: a body sent on its own waits until the head is acknowledged.
+        // Send the headers and body in one write. A separate write for the body would wait until
+        // the headers are acknowledged.
         request.extend_from_slice(body);
-        // A server may answer and close before it has read everything.
+        // A server may respond and close the connection before it has read the whole request.
         let sent = stream.write_all(&request).await;
         let mut answer = Vec::new();
         let read = stream.read_to_end(&mut answer).await;
@@ -88,7 +89,7 @@ fn parse(answer: &[u8]) -> Result<GatewayAnswer> {
     Ok(answer)
 }
 
-/// The chunks of a body as one text.
+/// Decodes a chunked body into one string.
 fn joined(mut chunks: &str) -> Result<String> {
     let mut body = String::new();
     while let Some((size, rest)) = chunks.split_once("\r\n") {
@@ -103,15 +104,15 @@ fn joined(mut chunks: &str) -> Result<String> {
     bail!("the last chunk is missing")
 }
 
-/// A request whose answer stays open; it is read line by line. The body is sent whole: Go's server
-/// answers nothing before it has read all of it.
+/// A streaming response that is read line by line. The request body is sent in full first, because
+/// Go's server does not respond before it has read all of it.
 pub(crate) struct OpenResponse {
     lines: Lines<BufReader<tokio::net::tcp::OwnedReadHalf>>,
     _sending: tokio::net::tcp::OwnedWriteHalf,
 }
 
 impl OpenResponse {
-    /// Sends the request.
+    /// Sends a POST request and returns its streaming response.
     pub(crate) async fn post(url: &str, path: &str, headers: &str, body: &str) -> Result<Self> {
         let (receiving, mut sending) = TcpStream::connect(address(url)).await?.into_split();
         let request = format!(
@@ -123,7 +124,7 @@ impl OpenResponse {
         Ok(OpenResponse { lines: BufReader::new(receiving).lines(), _sending: sending })
     }
 
-    /// The next line that is JSON: sizes of chunks and headers are skipped.
+    /// Returns the next JSON line, skipping headers and chunk sizes.
     pub(crate) async fn next(&mut self) -> Result<String> {
         self.next_or_end().await?.context("the stream has ended")
     }

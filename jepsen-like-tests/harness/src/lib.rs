@@ -1,10 +1,11 @@
-//! Breaks clusters of real binaries from outside and checks what their clients saw.
+//! Injects faults into clusters of real binaries from outside, and checks what their clients
+//! observed.
 //!
-//! Invariants: it knows the servers by their sockets, their flags and their process ids alone;
-//! every run is drawn from a seed that it prints, with the command that repeats it; a fault that
-//! could not be installed fails the run instead of passing it.
+//! Invariants: the harness interacts with servers only through their sockets, flags and process
+//! IDs; every run derives from a seed, which it prints with the command that repeats the run; a
+//! fault that could not be injected fails the run.
 //!
-//! Must not know: any room of the store; it would then test what it shares.
+//! Must not know: any crate of the store, because shared code would hide its own bugs.
 
 pub mod access;
 pub mod auth;

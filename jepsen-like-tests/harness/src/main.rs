@@ -1,6 +1,7 @@
-//! The harness's command line: `diff`, and what follows it.
+//! The harness's command line, with one subcommand per suite.
 //!
-//! Must not know: how a run works; it parses, runs and prints.
+//! Must not know: how a suite works; this file only parses arguments, runs suites and prints
+//! results.
 
 use std::path::Path;
 use std::process::ExitCode;
@@ -15,10 +16,10 @@ use engram_harness::{
 };
 use programs::finish;
 
-/// Random calls of a long run of `auth`.
+/// The number of random calls in a full run of the `auth` suite.
 const AUTH_REQUESTS: u64 = 600;
 
-/// Breaks clusters of real binaries from outside and checks what their clients saw.
+/// Injects faults into clusters of real binaries and checks what their clients observed.
 #[derive(Debug, Parser)]
 #[command(name = "engram-harness")]
 struct HarnessArguments {
@@ -28,13 +29,13 @@ struct HarnessArguments {
 
 #[derive(Debug, Subcommand)]
 enum Command {
-    /// Check any etcd v3 cluster: one that is broken on this machine, or a running one.
+    /// Check any etcd v3 cluster: either start one locally and inject faults, or use a running one.
     #[command(after_help = check::CHECK_HELP)]
     Check(Box<check::CheckArguments>),
-    /// Serve empty answers to gRPC calls: what a server can do at most.
+    /// Serve empty responses to gRPC calls, to measure the upper bound of server performance.
     #[command(hide = true)]
     Floor {
-        /// The port of the loopback.
+        /// The loopback port to listen on.
         #[arg(long)]
         port: u16,
     },
@@ -44,62 +45,63 @@ enum Command {
 
 #[derive(Debug, Subcommand)]
 enum Suite {
-    /// Hold seeded conversations with the real etcd and with Engram.
+    /// Send the same random request sequences to etcd and Engram, and compare the responses.
     Diff {
-        /// The first conversation's seed.
+        /// The seed of the first request sequence.
         #[arg(long, default_value_t = diff::STANDARD_SEED)]
         seed: u64,
-        /// Conversations of each cell, each with a seed one higher and with fresh servers.
+        /// The number of request sequences per configuration. Each uses the next seed and fresh
+        /// servers.
         #[arg(long, default_value_t = 1)]
         conversations: u64,
-        /// Requests in each.
+        /// The number of requests in each sequence.
         #[arg(long, default_value_t = diff::STANDARD_REQUESTS)]
         requests: u64,
         #[command(flatten)]
         wanted: diff::cells::CellFilter,
     },
-    /// Hold a conversation with authentication on with the real etcd and with Engram.
+    /// Compare the responses of etcd and Engram with authentication enabled.
     Auth {
-        /// What the random calls are drawn from.
+        /// The seed of the random calls.
         #[arg(long, default_value_t = 1)]
         seed: u64,
-        /// Random calls after the scripted ones, in each conversation; with fewer than this, not
-        /// every method of JWTs.
+        /// The number of random calls after the scripted ones in each sequence. Below the default,
+        /// only some JWT signing methods are tested.
         #[arg(long, default_value_t = AUTH_REQUESTS)]
         requests: u64,
     },
-    /// Send bad input to the real etcd and to Engram.
+    /// Send invalid input to etcd and to Engram.
     BadInput {
-        /// Floods, connections and flipped bits: this many times what `make test` has.
+        /// Multiply the floods, connections and bit flips by this factor, relative to `make test`.
         #[arg(long, default_value_t = 1)]
         scale: u32,
-        /// Only the parts whose name holds this.
+        /// Run only the parts whose name contains this text.
         #[arg(long)]
         only: Option<String>,
-        /// Print the page of the cases, and nothing else.
+        /// Print the documentation page that lists the cases, without running them.
         #[arg(long)]
         page: bool,
     },
-    /// Give `engram ctl` and etcdctl the same command lines.
+    /// Run the same command lines with `engram ctl` and etcdctl, and compare the output.
     Ctl,
-    /// Hold the JSON gateway, the HTTP pages and gRPC's frames beside the real etcd's.
+    /// Compare Engram's JSON gateway, HTTP pages and gRPC framing with etcd's.
     Gateway {
-        /// What the conversation is drawn from.
+        /// The seed of the random requests.
         #[arg(long, default_value_t = 1)]
         seed: u64,
-        /// Requests in it.
+        /// The number of random requests.
         #[arg(long, default_value_t = 800)]
         requests: u64,
     },
-    /// Let a real Prometheus evaluate etcd's alerts and dashboards over three members.
+    /// Evaluate etcd's alerts and dashboards with a real Prometheus that scrapes three members.
     Metrics {
-        /// The folder of Prometheus; by default, where `make fetch` puts it.
+        /// The path of the Prometheus binary; by default, where `make fetch` puts it.
         #[arg(long)]
         prometheus: Option<std::path::PathBuf>,
     },
-    /// Play the scenarios of `check` on an etcd with known faults, on the real one and on Engram.
+    /// Run the scenarios of `check` on an etcd with known bugs, on unmodified etcd and on Engram.
     KnownFaults {
-        /// Only the quickest of them.
+        /// Run only the fastest scenarios.
         #[arg(long)]
         short: bool,
     },
@@ -112,68 +114,69 @@ enum Suite {
         #[arg(long, default_value_t = 2)]
         rounds: u64,
     },
-    /// Run unmodified client libraries against both.
+    /// Run unmodified client libraries against etcd and Engram.
     Clients {
-        /// Only the libraries whose name contains this.
+        /// Run only the libraries whose name contains this text.
         #[arg(long)]
         only: Option<String>,
-        /// Not the libraries whose name contains this.
+        /// Skip the libraries whose name contains this text.
         #[arg(long)]
         except: Option<String>,
     },
-    /// Run the same etcdctl command lines against both.
+    /// Run the same etcdctl command lines against etcd and Engram.
     Etcdctl {
-        /// Only the sections whose name holds this.
+        /// Run only the sections whose name contains this text.
         #[arg(long)]
         only: Option<String>,
     },
-    /// Break three members under load, round by round.
+    /// Inject one fault per round into a three-member cluster under load.
     Rounds {
-        /// What faults and load are drawn from.
+        /// The seed of the faults and the load.
         #[arg(long, default_value_t = 1)]
         seed: u64,
-        /// How many rounds.
+        /// The number of rounds.
         #[arg(long, default_value_t = 30)]
         rounds: u64,
     },
-    /// Carry histories in files between the real etcd and Engram, and copy a running one.
+    /// Move data between etcd and Engram through snapshots and data directories, and copy a running
+    /// etcd.
     Snapshots {
-        /// What the histories are drawn from.
+        /// The seed of the generated data.
         #[arg(long, default_value_t = 1)]
         seed: u64,
-        /// Keys of a history.
+        /// The number of keys to generate.
         #[arg(long, default_value_t = 300)]
         keys: u64,
     },
     #[command(flatten)]
     Drills(DrillSuite),
-    /// Open connections that say nothing, over TCP and over TLS.
+    /// Open many connections that send nothing, over TCP and over TLS.
     Silent {
-        /// How many of each.
+        /// The number of connections of each kind.
         #[arg(long, default_value_t = 10_000)]
         connections: usize,
     },
-    /// Measure beside the real etcd.
+    /// Benchmark Engram against etcd.
     Bench {
-        /// Only rows whose names have these words.
+        /// Run only the benchmarks whose name contains this text.
         #[arg(long)]
         row: Option<String>,
-        /// Length of each window in seconds.
+        /// The length of each measurement window, in seconds.
         #[arg(long, default_value_t = 5.0)]
         seconds: f64,
-        /// Windows of each server.
+        /// The number of measurement windows per server.
         #[arg(long, default_value_t = 2)]
         rounds: usize,
-        /// Keys of a large store; the others have a tenth.
+        /// The number of keys in a large store. The other stores have a tenth as many.
         #[arg(long, default_value_t = 1_000_000)]
         keys: u64,
-        /// How long a server must have written nothing to count as at rest, in seconds.
+        /// How long a server must have written nothing to count as idle, in seconds.
         #[arg(long, default_value_t = 35.0)]
         rest_seconds: f64,
-        /// Fail unless puts of 64 clients are at least this many times etcd's.
+        /// Fail unless put throughput with 64 clients is at least this many times etcd's.
         #[arg(long)]
         put_ratio_min: Option<f64>,
-        /// Fail unless pages are at least this many times etcd's.
+        /// Fail unless paginated reads are at least this many times as fast as etcd's.
         #[arg(long)]
         page_ratio_min: Option<f64>,
     },
@@ -182,21 +185,21 @@ enum Suite {
 /// The suites that work on the members of one cluster under load.
 #[derive(Debug, Subcommand)]
 enum DrillSuite {
-    /// Add, promote, replace, remove and move members under load, drill by drill.
+    /// Add, promote, replace, remove and move members under load, one operation per drill.
     Drills {
-        /// What drills and load are drawn from.
+        /// The seed of the drills and the load.
         #[arg(long, default_value_t = 1)]
         seed: u64,
-        /// How many drills.
+        /// The number of drills.
         #[arg(long, default_value_t = 8)]
         drills: u64,
     },
-    /// Transfer the leadership again and again while members are paused.
+    /// Transfer the leadership repeatedly while members are paused.
     Transfers {
         /// The seed of the pauses and the load.
         #[arg(long, default_value_t = 1)]
         seed: u64,
-        /// How many transfers.
+        /// The number of leadership transfers.
         #[arg(long, default_value_t = 100)]
         transfers: u64,
     },
@@ -205,7 +208,7 @@ enum DrillSuite {
         /// The seed of the load.
         #[arg(long, default_value_t = 1)]
         seed: u64,
-        /// How many partitions; the eight kinds take turns.
+        /// The number of partitions. The eight kinds of partition are used in turn.
         #[arg(long, default_value_t = 8)]
         partitions: u64,
     },
@@ -323,7 +326,8 @@ async fn run(suite: Suite) -> Result<()> {
     }
 }
 
-/// Runs the benchmark; a row whose name begins so must be as good as is asked here.
+/// Runs the benchmarks. `wanted` maps a benchmark's name prefix to the minimum speedup over etcd
+/// that it must reach.
 async fn measure(
     programs: &Programs,
     plan: &bench::BenchPlan,
@@ -345,7 +349,7 @@ async fn break_cluster(programs: &Programs, seed: u64, rounds: u64) -> Result<()
     tell(summary, folder, ("rounds", &format!("--rounds {rounds}")), seed)
 }
 
-/// Prints what a suite under load came to; the files of one that failed are kept.
+/// Prints the summary of a suite that ran under load. Keeps the members' files if the suite failed.
 fn tell(
     summary: Result<rounds::Summary>,
     folder: tempfile::TempDir,
@@ -401,7 +405,8 @@ async fn carry(programs: &Programs, plan: snapshots::SnapshotsPlan) -> Result<()
     finish("snapshots", outcome.passed, outcome.failed.len() as u64, &again)
 }
 
-/// One conversation for each kind of token, one with three members, and the methods of JWTs.
+/// Runs the `auth` suite: one request sequence per token type, one with three members, and the JWT
+/// signing methods.
 async fn authenticate(programs: &Programs, seed: u64, requests: u64) -> Result<()> {
     let plans = [(1, auth::Tokens::Simple), (1, auth::Tokens::Jwt), (3, auth::Tokens::Simple)];
     let mut failed = 0;
@@ -473,7 +478,8 @@ async fn refuse(programs: &Programs, plan: &bad_input::BadInputPlan) -> Result<(
     finish("bad-input", outcome.passed, outcome.findings.len() as u64, "engram-harness bad-input")
 }
 
-/// Each program has a fresh etcd of its own for each format, so that both see the same past.
+/// Runs the `ctl` suite. For each output format, each client gets its own fresh etcd, so that both
+/// see the same history.
 async fn compare_ctl(programs: &Programs) -> Result<()> {
     let etcdctl = programs.peers.join("etcdctl");
     let (mut passed, mut failed) = (0, 0);
@@ -553,13 +559,14 @@ async fn transcribe(programs: &Programs, only: Option<&str>) -> Result<()> {
     finish("etcdctl", outcome.passed, outcome.failed, "engram-harness etcdctl")
 }
 
-/// A fresh member of each kind, ready.
+/// Starts a fresh etcd member and a fresh Engram member, and waits until both are ready.
 async fn pair(programs: &Programs, folder: &Path) -> Result<[Member; 2]> {
     // At the default cost, hashing a password on a busy machine can outlast etcdctl's deadline.
     pair_with(programs, folder, &["--bcrypt-cost=4"]).await
 }
 
-/// The same with more flags.
+/// Starts a fresh etcd member and a fresh Engram member with extra flags, and waits until both are
+/// ready.
 async fn pair_with(programs: &Programs, folder: &Path, flags: &[&str]) -> Result<[Member; 2]> {
     let (theirs, ours) = (folder.join("etcd"), folder.join("engram"));
     std::fs::create_dir_all(&theirs)?;

@@ -1,10 +1,11 @@
-//! Thousands of connections that say nothing: over TCP, over TLS, and some that stop in the middle
-//! of a handshake.
+//! Opens thousands of connections that send nothing, over TCP and TLS, including some that stall in
+//! the middle of a handshake.
 //!
-//! Invariants: what is measured is printed; while the connections are open every put is answered,
-//! the member's memory grows by a bounded amount for each, and each is cut off by the server.
+//! Invariants: all measurements are printed; while the connections are open, every put succeeds,
+//! the member's memory grows by a bounded amount per connection, and the server closes each
+//! connection.
 //!
-//! Must not know: how the server does that.
+//! Must not know: how the server achieves that.
 
 use std::path::Path;
 use std::time::{Duration, Instant};
@@ -18,43 +19,44 @@ use tokio::task::JoinSet;
 
 use crate::process::{Member, Programs, ServerKind, cluster, dial, free_ports};
 
-/// Memory that one silent connection may cost, in bytes: a task, a timer, and what a handshake that
-/// began needs.
+/// The maximum memory per silent connection, in bytes. It covers a task, a timer and the state of a
+/// partial handshake.
 const BYTES_PER_CONNECTION_MAX: u64 = 12 * 1024;
-/// What the member's memory may grow by itself meanwhile, in bytes.
+/// The allowance for unrelated memory growth of the member during the test, in bytes.
 const BYTES_SLACK: u64 = 48 * 1024 * 1024;
-/// A silent connection must be gone after this time: the deadlines are 10 s, and the rest is room
-/// for a loaded machine.
+/// The time within which the server must close a silent connection. Its deadlines are 10 s, and the
+/// rest is margin for a loaded machine.
 const CUT_OFF_WITHIN: Duration = Duration::from_secs(25);
-/// A put must be answered within this time, however many other connections are silent.
+/// The time within which a put must complete, regardless of the number of silent connections.
 const PUT_WITHIN: Duration = Duration::from_secs(2);
-/// Files that are not for these connections.
+/// The number of file descriptors reserved for uses other than the silent connections.
 const FILES_RESERVED: u64 = 200;
 
-/// The three ways to say nothing.
+/// The kinds of silent connection.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Silence {
-    /// On the port in the clear.
+    /// A connection to the plaintext port that sends nothing.
     Clear,
-    /// On the TLS port, not even a first byte.
+    /// A connection to the TLS port that sends nothing.
     Tls,
-    /// On the TLS port, a handshake that stops after its first bytes.
+    /// A connection to the TLS port whose handshake stalls after the first bytes.
     HalfHello,
 }
 
 /// The beginning of a TLS record with a ClientHello of 512 bytes.
 const HELLO_BEGINS: [u8; 9] = [0x16, 3, 1, 2, 0, 1, 0, 1, 0xfc];
 
-/// What was seen.
+/// The result of the silent-connections suite.
 #[derive(Debug)]
 pub struct SilenceOutcome {
-    /// Checks that held.
+    /// The number of checks that passed.
     pub passed: u64,
-    /// What did not.
+    /// The descriptions of the checks that failed.
     pub findings: Vec<String>,
 }
 
-/// Opens `connections` in the clear and as many on a TLS port.
+/// Runs the suite with `connections` silent connections on the plaintext port and as many on a TLS
+/// port.
 pub async fn run(programs: &Programs, folder: &Path, connections: usize) -> Result<SilenceOutcome> {
     let connections = allowed(connections);
     let tls_port = free_ports(1)?[0];
@@ -68,7 +70,7 @@ pub async fn run(programs: &Programs, folder: &Path, connections: usize) -> Resu
         let silence = if at % 2 == 0 { Silence::Tls } else { Silence::HalfHello };
         open.spawn(hold(clear_port, Silence::Clear));
         open.spawn(hold(tls_port, silence));
-        // In steps that the listeners' queues can take.
+        // Open the connections in batches, so that the listeners' backlogs do not overflow.
         if at % 256 == 255 {
             tokio::task::yield_now().await;
         }
@@ -108,7 +110,7 @@ pub async fn run(programs: &Programs, folder: &Path, connections: usize) -> Resu
     Ok(SilenceOutcome { passed, findings })
 }
 
-/// As many as this process may open files for.
+/// Caps the number of connections per port to fit this process's open file limit.
 fn allowed(wanted: usize) -> usize {
     let files = programs::raise_file_limit();
     let each = usize::try_from(files.saturating_sub(FILES_RESERVED) / 2).unwrap_or(usize::MAX);
@@ -161,7 +163,7 @@ impl ConnectionTally {
     }
 }
 
-/// Opens a connection and waits until the server ends it.
+/// Opens a silent connection and waits until the server closes it.
 async fn hold(port: u16, silence: Silence) -> ConnectionEnd {
     let Ok(mut stream) = TcpStream::connect(("127.0.0.1", port)).await else {
         return ConnectionEnd::Refused;
@@ -172,7 +174,7 @@ async fn hold(port: u16, silence: Silence) -> ConnectionEnd {
     let since = Instant::now();
     let mut bytes = [0; 64];
     let end = async {
-        // An end and a reset are both an end; an alert may come before.
+        // Both a clean close and a reset count as closed. A TLS alert may arrive first.
         while stream.read(&mut bytes).await.is_ok_and(|read| read > 0) {}
     };
     match tokio::time::timeout(CUT_OFF_WITHIN, end).await {
@@ -189,7 +191,8 @@ async fn put(url: &str) -> Result<Duration> {
     Ok(began.elapsed())
 }
 
-/// Puts on a connection of its own, one after the other; the slowest, and the member's most memory.
+/// Sends sequential puts on separate connections until the deadline. Returns the slowest put's
+/// latency and the member's peak memory.
 async fn puts_meanwhile(member: &Member, until: Instant) -> Result<(Duration, u64)> {
     let mut slowest = Duration::ZERO;
     let mut peak = 0;

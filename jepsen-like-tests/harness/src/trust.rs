@@ -1,6 +1,6 @@
-//! Whom clients of a running cluster believe, by etcdctl's flags.
+//! The TLS trust settings for clients of a running cluster, from etcdctl-style flags.
 //!
-//! Must not know: what is said over a connection.
+//! Must not know: what is sent over a connection.
 
 use std::io;
 use std::path::{Path, PathBuf};
@@ -22,19 +22,19 @@ const SYSTEM_CAS: &[&str] = &[
     "/etc/ssl/cert.pem",
 ];
 
-/// What the flags say of TLS.
+/// The TLS settings from the command-line flags.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct Trust {
-    /// The CAs of the servers, PEM; the system's when not given.
+    /// The PEM file with the CAs of the servers. The system's CAs are used if it is not given.
     pub(crate) cacert: Option<PathBuf>,
-    /// The client's certificate and its key, PEM.
+    /// The PEM files of the client's certificate and key.
     pub(crate) identity: Option<(PathBuf, PathBuf)>,
-    /// Any server is trusted that has the key of its certificate.
+    /// Whether to trust any server that holds the key of its certificate.
     pub(crate) skip_verify: bool,
 }
 
 impl Trust {
-    /// Reads the files.
+    /// Reads the files and builds the TLS client configuration.
     pub(crate) fn client_config(&self) -> Result<Arc<ClientConfig>> {
         let provider = Arc::new(rustls::crypto::aws_lc_rs::default_provider());
         let trust = match self.skip_verify {
@@ -75,7 +75,7 @@ fn certificates(path: &Path) -> Result<Vec<CertificateDer<'static>>> {
     Ok(found)
 }
 
-/// Opens a stream to `host:port`, as TLS.
+/// Opens a TLS stream to `host:port`.
 pub(crate) async fn open(
     host: &str,
     port: u16,

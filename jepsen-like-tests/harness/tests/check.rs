@@ -2,7 +2,7 @@
 
 use std::process::Command;
 
-/// The exit status and what was said on standard error.
+/// Runs `engram-harness check` and returns its exit status and standard error.
 fn check(words: &[&str]) -> (Option<i32>, String) {
     let program = env!("CARGO_BIN_EXE_engram-harness");
     let output = Command::new(program).arg("check").args(words).output().expect("it runs");

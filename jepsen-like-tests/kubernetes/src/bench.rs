@@ -1,9 +1,9 @@
-//! Rows of the benchmark beside the real kube-apiserver on the real etcd, both in one run.
+//! Benchmarks Engram against kube-apiserver on etcd, both in one run.
 //!
-//! Invariants: the same client loads both, one after the other, each side alone on the machine
-//! while it is measured; a row is a time or a size, and its ratio says how ours stands to the real
-//! one's (below one: less). Both decide by roles about each request of a user who is no
-//! administrator, with the admission plugins that they have by default and without an audit log.
+//! Invariants: the same client loads both sides in turn, and each side is alone on the machine
+//! while it is measured. Each table row is a time or a size, with the ratio of Engram's value to
+//! kube-apiserver's (below one means less). Both sides authorize each request of a non-admin user
+//! with RBAC, use their default admission plugins, and write no audit log.
 //!
 //! Must not know: how either server works.
 
@@ -24,26 +24,27 @@ use crate::swap::{ControllerChoice, start_keepers};
 use crate::webhook_server::{WebhookIdentity, WebhookServer};
 use crate::workload::Deployment;
 
-/// How much.
+/// The sizes of the benchmark's workloads.
 #[derive(Debug, Clone, Copy)]
 pub struct ApiBenchPlan {
-    /// How often each side is started and measured; a row is the median. Large rows run once.
+    /// How often each side is started and measured. Each result is the median; the large-cluster
+    /// workloads run once.
     pub rounds: std::num::NonZeroUsize,
-    /// ConfigMaps that clients create at the same time.
+    /// The number of ConfigMaps that clients create concurrently.
     pub created: usize,
-    /// Clients that create them.
+    /// The number of clients that create ConfigMaps.
     pub clients: usize,
-    /// ConfigMaps that are listed.
+    /// The number of ConfigMaps that are listed.
     pub listed: usize,
-    /// Watchers of one resource.
+    /// The number of watchers on one resource.
     pub watchers: usize,
-    /// Replicas of the Deployment; 0 leaves that row out.
+    /// The number of replicas of the Deployment. 0 skips that measurement.
     pub replicas: usize,
-    /// The size of the large cluster, in percent of the whole; 0 leaves its rows out.
+    /// The size of the large cluster as a percentage of its full size. 0 skips its measurements.
     pub large_percent: usize,
 }
 
-/// One figure of one side.
+/// One measurement of one side.
 #[derive(Debug, Clone)]
 struct Figure {
     name: String,
@@ -51,12 +52,12 @@ struct Figure {
     unit: &'static str,
 }
 
-/// A line of the table.
+/// A row of the benchmark's result table.
 #[derive(Debug)]
 pub struct ApiBenchRow {
-    /// What was measured.
+    /// The name of the measurement.
     pub name: String,
-    /// Ours over the real one's.
+    /// Engram's value divided by kube-apiserver's.
     pub ratio: f64,
 }
 
@@ -95,13 +96,13 @@ pub async fn run(
     Ok(rows.collect())
 }
 
-/// As clusters run them.
+/// The API server flags that production clusters use.
 const FLAGS: [&str; 2] = ["--authorization-mode=Node,RBAC", "--disable-admission-plugins="];
 
 const SIDES: [(&str, Api, Store); 2] =
     [("real", Api::Real, Store::Etcd), ("engram", Api::Ours, Store::Engram)];
 
-/// The median of each row over the rounds.
+/// Returns the median of each measurement over all rounds.
 fn medians(rounds: &[Vec<Figure>]) -> Vec<Figure> {
     let row = |(at, first): (usize, &Figure)| {
         let value = median(rounds.iter().map(|round| round[at].value).collect());
@@ -162,7 +163,8 @@ async fn measure(
     Ok(figures)
 }
 
-/// A client of the user whom a role lets in, once the server knows of it.
+/// Binds a role to the worker user, waits until the binding takes effect, and returns a client for
+/// that user.
 async fn worker(admin: &Client) -> Result<Client> {
     let group = "rbac.authorization.k8s.io";
     let binding = json!({
@@ -182,10 +184,10 @@ async fn worker(admin: &Client) -> Result<Client> {
     Ok(worker)
 }
 
-/// The set of ConfigMaps that a webhook is asked about.
+/// The label value of the ConfigMaps that the webhook validates.
 const GUARDED: &str = "guarded";
 
-/// Lets a webhook on this machine judge one set of ConfigMaps, and waits until it does.
+/// Registers a local webhook that validates one set of ConfigMaps, and waits until it is called.
 async fn guard(client: &Client) -> Result<WebhookServer> {
     let identity = WebhookIdentity::new()?;
     let server = WebhookServer::start(&identity).await?;
@@ -216,14 +218,14 @@ async fn guard(client: &Client) -> Result<WebhookServer> {
 }
 
 const MAPS: &str = "/api/v1/namespaces/default/configmaps";
-/// Writes that the watchers must see.
+/// The number of writes that the watchers must see.
 const WRITES: usize = 50;
 
 fn millis(duration: Duration) -> f64 {
     duration.as_secs_f64() * 1000.0
 }
 
-/// Memory of the store and the API server, in MiB.
+/// Returns the resident memory of the store and the API server, in MiB.
 fn resident(side: &Side) -> f64 {
     let bytes: u64 = side.processes.iter().take(2).map(|process| process.resident_bytes()).sum();
     bytes as f64 / 1_048_576.0
@@ -243,7 +245,8 @@ async fn fill(
     create_with(connected, set, count).await
 }
 
-/// Creates ConfigMaps with several clients; gives the time for all, and the 99th percentile of one.
+/// Creates ConfigMaps with several clients. Returns the total time and the 99th percentile latency
+/// of a create.
 async fn create_with(
     clients: Vec<Client>,
     set: &'static str,
@@ -287,7 +290,8 @@ async fn post(client: &Client, path: &str, body: &Value) -> Result<()> {
     Ok(())
 }
 
-/// How many objects a list has; read without parsing it whole, so that the client costs little.
+/// Returns the number of objects in a list. It avoids parsing the JSON, to keep the client's CPU
+/// use low.
 async fn count(client: &Client, path: &str) -> Result<usize> {
     let answer = client.ask("GET", path, &[("Accept", "application/json")], Bytes::new()).await?;
     if answer.status != 200 {
@@ -297,8 +301,8 @@ async fn count(client: &Client, path: &str) -> Result<usize> {
     Ok(text.matches("\"creationTimestamp\"").count())
 }
 
-/// Checks that a list is whole, then returns the median time of three more, which the client drops
-/// as they arrive: it shares the processors with the server.
+/// Checks that a list is complete, then returns the median time of three more lists. The client
+/// discards their bodies as they arrive, because it shares the CPUs with the server.
 async fn list_millis(client: &Client, path: &str, objects: usize) -> Result<f64> {
     let listed = count(client, path).await?;
     if listed != objects {
@@ -313,7 +317,8 @@ async fn list_millis(client: &Client, path: &str, objects: usize) -> Result<f64>
     Ok(median(took))
 }
 
-/// Both servers write a list's metadata before its items.
+/// The number of leading bytes of a list that contain its metadata. Both servers write the metadata
+/// before the items.
 const LIST_HEAD_BYTES: usize = 1024;
 
 async fn pages(client: &Client, objects: usize) -> Result<()> {
@@ -353,7 +358,7 @@ async fn watchers(client: &Client, watchers: usize) -> Result<Duration> {
     pause::until("every watcher has seen every write", Duration::from_secs(180), all).await
 }
 
-/// Fewer than a node takes (110), so that all fit.
+/// The number of pods per node. It is below a node's limit of 110, so that all pods fit.
 const PODS_PER_NODE: usize = 100;
 
 async fn deployment(
@@ -364,7 +369,7 @@ async fn deployment(
 ) -> Result<Duration> {
     start_keepers(side, programs, keepers, replicas / PODS_PER_NODE + 1)?;
     let patience = Duration::from_secs(300);
-    // A first one, so that caches are warm and nodes are there.
+    // Create a small Deployment first, so that the caches are warm and the nodes exist.
     let warm = Deployment::new(&side.client, "warm", patience);
     warm.create(1, "demo").await?;
     warm.settled(1).await?;

@@ -1,11 +1,10 @@
-//! An HTTPS client for one API server: requests with their whole answer, and watch streams line by
-//! line.
+//! An HTTPS client for one API server. It reads whole responses, or watch streams line by line.
 //!
-//! Invariants: one request at a time on the kept connection; a watch has a connection of its own;
-//! an answer has a deadline.
+//! Invariants: the persistent connection carries one request at a time; each watch has its own
+//! connection; every response has a deadline.
 //!
-//! Must not know: Kubernetes; it carries bytes. It trusts any certificate: both servers make their
-//! own, on this machine, for this run.
+//! Must not know: Kubernetes; it only carries bytes. It trusts any certificate, because both
+//! servers generate their own on this machine for this run.
 
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
@@ -27,10 +26,10 @@ use rustls::{ClientConfig, ConfigBuilder};
 use tokio::net::TcpStream;
 use tokio_rustls::TlsConnector;
 
-/// How long an answer may take.
+/// The timeout for a response.
 const ANSWER_DEADLINE: Duration = Duration::from_secs(30);
 
-/// A whole answer.
+/// A complete HTTP response.
 #[derive(Debug, Clone)]
 pub struct ApiAnswer {
     /// The status code.
@@ -41,7 +40,7 @@ pub struct ApiAnswer {
     pub body: Bytes,
 }
 
-/// A client of one server.
+/// An HTTPS client for one API server.
 #[derive(Debug)]
 pub struct Client {
     port: u16,
@@ -50,7 +49,7 @@ pub struct Client {
     kept: tokio::sync::Mutex<Option<SendRequest<Full<Bytes>>>>,
 }
 
-/// The connector, whose type says nothing when it is printed.
+/// A wrapper that gives the TLS connector a `Debug` implementation.
 #[derive(Clone)]
 struct TlsConnector0(TlsConnector);
 
@@ -61,12 +60,12 @@ impl std::fmt::Debug for TlsConnector0 {
 }
 
 impl Client {
-    /// A client of the server on a loopback port, with a bearer token.
+    /// Creates a client with a bearer token for the server on a loopback port.
     pub fn new(port: u16, token: &str) -> Result<Self> {
         Ok(Self::with_tls(port, token, trust_any_server()?.with_no_client_auth()))
     }
 
-    /// A client of the server on a loopback port, with a client certificate and its key in PEM.
+    /// Creates a client with a PEM client certificate and key for the server on a loopback port.
     pub fn with_certificate(port: u16, certificate: &[u8], key: &[u8]) -> Result<Self> {
         let chain = vec![CertificateDer::from_pem_slice(certificate)?];
         let key = PrivateKeyDer::from_pem_slice(key)?;
@@ -78,23 +77,23 @@ impl Client {
         Self { port, token: token.to_owned(), tls, kept: tokio::sync::Mutex::new(None) }
     }
 
-    /// The server's port.
+    /// Returns the server's port.
     #[must_use]
     pub fn port(&self) -> u16 {
         self.port
     }
 
-    /// Another client of the same server, with a connection of its own.
+    /// Returns another client for the same server, with its own connection.
     #[must_use]
     pub fn another(&self) -> Self {
         let kept = tokio::sync::Mutex::new(None);
         Self { port: self.port, token: self.token.clone(), tls: self.tls.clone(), kept }
     }
 
-    /// Sends a request and reads the whole answer.
+    /// Sends a request and reads the whole response.
     ///
-    /// *Errors*: no connection, a torn answer, or none within the deadline. A kept connection that
-    /// the server had closed meanwhile is opened again once.
+    /// *Errors*: the connection failed, or the response was truncated or timed out. If the server
+    /// had closed the persistent connection, it is reopened once.
     pub async fn ask(
         &self,
         method: &str,
@@ -132,7 +131,7 @@ impl Client {
         bail!("{method} {target}: no answer")
     }
 
-    /// Hands each piece of a successful answer to `read`, and keeps nothing of it.
+    /// Passes each chunk of a successful response to `read`, without buffering the response.
     pub async fn download(&self, target: &str, mut read: impl FnMut(&[u8])) -> Result<()> {
         let mut kept = self.kept.lock().await;
         let mut sender = match kept.take().filter(|sender| !sender.is_closed()) {
@@ -212,7 +211,7 @@ fn trust_any_server() -> Result<ConfigBuilder<ClientConfig, WantsClientCert>> {
         .with_custom_certificate_verifier(Arc::new(ServerTrust::anyone(provider))))
 }
 
-/// What a stream delivered so far.
+/// The lines that a stream has delivered so far.
 #[derive(Debug, Default)]
 struct StreamLines {
     lines: Vec<String>,
@@ -231,21 +230,21 @@ pub struct WatchStream {
 }
 
 impl WatchStream {
-    /// The lines delivered so far, and whether the server has ended the stream.
+    /// Returns the lines delivered so far, and whether the server has ended the stream.
     #[must_use]
     pub fn seen(&self) -> (Vec<String>, bool) {
         let lines = self.lines.lock().expect("no reader panics with the lock held");
         (lines.lines.clone(), lines.ended)
     }
 
-    /// The same, and the stream forgets these lines.
+    /// Removes and returns the lines delivered so far, and whether the server has ended the stream.
     #[must_use]
     pub fn take(&self) -> (Vec<String>, bool) {
         let mut lines = self.lines.lock().expect("no reader panics with the lock held");
         (std::mem::take(&mut lines.lines), lines.ended)
     }
 
-    /// How many lines were delivered so far, and whether the server has ended the stream.
+    /// Returns the number of lines delivered so far, and whether the server has ended the stream.
     #[must_use]
     pub fn count(&self) -> (usize, bool) {
         let lines = self.lines.lock().expect("no reader panics with the lock held");
@@ -259,7 +258,8 @@ impl Drop for WatchStream {
     }
 }
 
-/// A binary stream has a length before each frame; its lines are the frames in base64.
+/// Reads a stream's body into lines. In a binary stream each frame has a length prefix, and is
+/// stored as a base64 line.
 async fn read_lines(
     sender: SendRequest<Full<Bytes>>,
     mut body: Incoming,

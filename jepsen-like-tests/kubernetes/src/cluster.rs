@@ -1,9 +1,9 @@
-//! Three members of a store with API servers on all of them.
+//! A three-member store with API servers on top of it.
 //!
-//! Invariants: everything lives in one folder and on free loopback ports; the processes end with
-//! the cluster; each API server is given the endpoints of all members.
+//! Invariants: all files are in one folder and all ports are free loopback ports; the processes
+//! stop when the cluster is dropped; each API server gets the endpoints of all members.
 //!
-//! Must not know: what is asked of the servers, and when a member is killed.
+//! Must not know: which requests are sent to the servers, and when a member is killed.
 
 use std::path::{Path, PathBuf};
 
@@ -13,17 +13,17 @@ use serde_json::Value;
 use crate::process::{Process, Programs, free_ports};
 use crate::sides::{Api, Side, Store, start_store_member};
 
-/// Members of the store.
+/// The number of store members.
 pub(crate) const MEMBERS: usize = 3;
 
-/// Three members and the API servers on them.
+/// Three store members and the API servers that use them.
 #[derive(Debug)]
 pub(crate) struct ApiCluster {
-    /// The members, in the order of their numbers.
+    /// The member processes, by index.
     pub(crate) members: Vec<Process>,
-    /// Their client URLs.
+    /// The client URLs of the members.
     pub(crate) endpoints: Vec<String>,
-    /// The API servers, each a side without a store of its own.
+    /// The API servers. Each is a side without its own store.
     pub(crate) sides: Vec<Side>,
     store: Store,
     folder: PathBuf,
@@ -59,14 +59,14 @@ impl ApiCluster {
         Ok(cluster)
     }
 
-    /// Starts a member again that was killed, on its own data.
+    /// Restarts a killed member on its existing data.
     pub(crate) fn restart(&mut self, programs: &Programs, number: usize) -> Result<()> {
         let Self { folder, store, ports, .. } = self;
         self.members[number] = start_store_member(programs, folder, *store, ports, number)?;
         Ok(())
     }
 
-    /// The number of the member that leads.
+    /// Returns the index of the leader.
     pub(crate) async fn leader(&self, programs: &Programs) -> Result<usize> {
         for (number, endpoint) in self.endpoints.iter().enumerate() {
             let arguments = ["endpoint", "status", "-w", "json", "--endpoints", endpoint];
@@ -81,9 +81,9 @@ impl ApiCluster {
     }
 }
 
-/// Runs the real etcdctl; gives its standard output.
+/// Runs etcd's etcdctl and returns its standard output.
 ///
-/// *Errors*: it failed; what it said.
+/// *Errors*: etcdctl failed; the error includes its standard error.
 pub(crate) async fn etcdctl(programs: &Programs, arguments: &[&str]) -> Result<String> {
     let mut command = tokio::process::Command::new(programs.peer("etcdctl"));
     command.args(arguments).kill_on_drop(true);

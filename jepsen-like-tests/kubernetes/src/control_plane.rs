@@ -1,9 +1,9 @@
-//! The real control plane on three members: kube-apiserver, kube-controller-manager and
-//! kube-scheduler, unmodified, with the store's leader killed in the middle.
+//! Runs the unmodified kube-apiserver, kube-controller-manager and kube-scheduler on a three-member
+//! store, and kills the store's leader halfway through.
 //!
-//! Invariants: the same walk is done on the real etcd first; an error line of a component that does
-//! not occur there (by its place in the source and its text, with what changes masked) fails the
-//! walk on ours. What was acknowledged is there at the end, byte by byte.
+//! Invariants: the same scenario runs on etcd first; an error line that a component logs only on
+//! Engram (compared by source location and text, with variable parts masked) fails the run. Every
+//! acknowledged write is present at the end, byte for byte.
 //!
 //! Must not know: how either store works.
 
@@ -26,26 +26,26 @@ use crate::walk::{WalkOutcome, note};
 use crate::workload::{Deployment, get};
 use steps::Maps;
 
-/// How much, and with which flags.
+/// The workload sizes and flags of the control plane scenario.
 #[derive(Debug, Clone)]
 pub struct ControlPlanePlan {
-    /// ConfigMaps; the leader is killed when half of them are acknowledged.
+    /// The number of ConfigMaps to create. The leader is killed when half of them are acknowledged.
     pub maps: usize,
-    /// Replicas of the Deployment that is declared meanwhile.
+    /// The number of replicas of the Deployment that is created meanwhile.
     pub replicas: usize,
-    /// More flags of kube-apiserver.
+    /// Extra flags for kube-apiserver.
     pub flags: Vec<String>,
 }
 
 const PATIENCE: Duration = Duration::from_secs(120);
-/// Simulated nodes; one takes 110 pods.
+/// The number of pods per simulated node. A node's limit is 110.
 const PODS_PER_NODE: usize = 100;
-/// Objects of a page.
+/// The number of objects per list page.
 const PAGE: usize = 100;
 
-/// Walks on the real etcd, then on Engram.
+/// Runs the scenario on etcd, then on Engram.
 ///
-/// *Errors*: a step did not come to its end.
+/// *Errors*: a step did not complete.
 pub async fn run(
     programs: &Programs,
     folder: &Path,
@@ -92,7 +92,7 @@ async fn on_a_store(
     store: Store,
     plan: &ControlPlanePlan,
 ) -> Result<WalkOutcome> {
-    // Their roles are more of what the bootstrap writes.
+    // With RBAC enabled, the bootstrap also writes the default roles.
     let mut flags = vec!["--authorization-mode=RBAC"];
     flags.extend(plan.flags.iter().map(String::as_str));
     let mut cluster = ApiCluster::start(programs, folder, Api::Real, store, 1, &flags).await?;
@@ -133,7 +133,7 @@ async fn walk(
     Ok(walked)
 }
 
-/// Creates the ConfigMaps and kills the leader in the middle; gives its number.
+/// Creates the ConfigMaps and kills the leader halfway through. Returns the killed member's index.
 async fn fill_and_kill(
     cluster: &mut ApiCluster,
     programs: &Programs,

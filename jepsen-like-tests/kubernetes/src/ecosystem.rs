@@ -12,15 +12,16 @@ use crate::pause;
 use crate::process::{Process, Programs, free_ports};
 use crate::sides::{Api, Side, Store};
 
-/// How long one script may take.
+/// The timeout for one script.
 const PATIENCE: Duration = Duration::from_secs(900);
-/// As in a cluster for users: rights are checked, and webhooks and policies are on.
+/// The API server flags of a production-like cluster: authorization, webhooks and admission
+/// policies are enabled.
 const FLAGS: &[&str] =
     &["--authorization-mode=Node,RBAC", "--disable-admission-plugins=PodGroupProtection"];
 
-/// Runs the scripts whose names contain `only`, and prints what held.
+/// Runs the scripts whose names contain `only`, and prints the checks that passed.
 ///
-/// *Errors*: one failed.
+/// *Errors*: a script failed.
 pub async fn run(programs: &Programs, api: Api, only: &str) -> Result<()> {
     let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("../ecosystem/proofs");
     let scripts = std::fs::read_dir(folder)?.map(|entry| Ok(entry?.path()));
@@ -48,7 +49,7 @@ pub async fn run(programs: &Programs, api: Api, only: &str) -> Result<()> {
     programs::finish("ecosystem", passed, failed, "engram-kubernetes ecosystem")
 }
 
-/// Returns what the script printed.
+/// Runs a script on a new cluster and returns its output.
 async fn run_script(programs: &Programs, api: Api, script: &Path) -> Result<String> {
     let folder = tempfile::tempdir()?;
     let mut side = Side::start(programs, folder.path(), "side", api, Store::Engram, FLAGS).await?;

@@ -1,6 +1,7 @@
-//! Encrypted objects: what one API server seals in the store, the other opens, with the same file.
+//! Tests encryption at rest: with the same configuration file, each API server must decrypt the
+//! objects that the other stored.
 //!
-//! Must not know: how either does it.
+//! Must not know: how either server encrypts.
 
 mod kms;
 mod plugin;
@@ -15,11 +16,11 @@ use crate::cluster::etcdctl;
 use crate::process::{Programs, free_ports};
 use crate::sides::{Api, Side, Store, start_store_member};
 
-/// The providers that seal.
+/// The encryption providers to test.
 pub const PROVIDERS: [&str; 4] = ["aesgcm", "aescbc", "secretbox", "kms"];
 const SECRETS: &str = "/api/v1/namespaces/default/secrets";
 
-/// Has both servers write a Secret and read the other's.
+/// Makes each server write a Secret and read the other server's Secret.
 pub async fn run(programs: &Programs, folder: &Path, provider: &str) -> Result<String> {
     if provider == "kms" {
         return kms::run(programs, folder).await;

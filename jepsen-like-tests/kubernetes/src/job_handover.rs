@@ -1,9 +1,9 @@
-//! Jobs whose controller is killed half way and replaced by the other one: from
-//! kube-controller-manager to ours, and back.
+//! Tests Jobs whose controller is killed midway and replaced, from kube-controller-manager to
+//! Engram and in the other direction.
 //!
-//! Invariant: a handover passes when no work is lost and none is done twice: each Job ends with as
-//! many pods and counts as if nothing had happened, and a Job that was begun by the first
-//! controller can be deleted under the second.
+//! Invariant: a handover passes if no work is lost or repeated. Each Job ends with the same pods
+//! and counts as without the handover, and a Job started by the first controller can be deleted
+//! under the second.
 //!
 //! Must not know: how the controllers work.
 
@@ -23,18 +23,18 @@ use crate::workload::{NAMESPACE, get, pods};
 const PATIENCE: Duration = Duration::from_secs(90);
 const NODES: usize = 3;
 
-/// Who begins and who goes on.
+/// The controllers that run before and after a handover.
 #[derive(Debug, Clone, Copy)]
 pub struct JobHandover {
-    /// What it is, in words.
+    /// A description of the handover.
     pub name: &'static str,
-    /// Who begins.
+    /// The controllers that start the Jobs.
     pub first: ControllerChoice,
-    /// Who goes on.
+    /// The controllers that finish the Jobs.
     pub second: ControllerChoice,
 }
 
-/// Both ways.
+/// The handovers in both directions.
 pub const HANDOVERS: &[JobHandover] = &[
     JobHandover {
         name: "Jobs begun by kube-controller-manager, ended by ours",
@@ -48,19 +48,20 @@ pub const HANDOVERS: &[JobHandover] = &[
     },
 ];
 
-/// Runs one handover; gives what was found at its end.
+/// Runs one handover and returns a summary of the final state.
 pub async fn run(programs: &Programs, folder: &Path, handover: &JobHandover) -> Result<String> {
     let mut side = Side::start(programs, folder, "handover", Api::Ours, Store::Engram, &[]).await?;
     let servers = side.processes.len();
     start_keepers(&mut side, programs, handover.first, NODES)?;
     begin(&side).await.with_context(|| side.logs())?;
-    // Killed, in the middle of whatever they do.
+    // Kill the controllers in the middle of their work.
     side.processes.truncate(servers);
     start_keepers(&mut side, programs, handover.second, NODES)?;
     end(&side).await.with_context(|| side.logs())
 }
 
-/// Work in plenty, work by index, work that fails, and work that does not end.
+/// Starts four Jobs (many completions, indexed, failing and endless) and waits until each has made
+/// progress.
 async fn begin(side: &Side) -> Result<()> {
     let many = json!({"completions": 12, "parallelism": 3});
     create(side, "many", "sleep 2", &many).await?;
@@ -131,7 +132,7 @@ async fn create(side: &Side, name: &str, script: &str, own: &Value) -> Result<()
     Ok(())
 }
 
-/// Waits until a Job's status is as asked for; gives it.
+/// Waits until a Job's status satisfies `holds`, and returns the status.
 async fn until(
     side: &Side,
     job: &str,

@@ -1,10 +1,10 @@
-//! The Kubernetes side of the harness: the same conversations, command lines and walks held with
-//! the real programs and with ours.
+//! The Kubernetes test harness, which runs the same requests, command lines and scenarios against
+//! upstream Kubernetes and Engram.
 //!
-//! Invariants: it knows the servers by their sockets, their flags and their process ids alone;
-//! what is random is drawn from a seed that it prints, with the command that repeats it.
+//! Invariants: it knows the servers only by their sockets, flags and process IDs. All randomness
+//! comes from a seed, which is printed with the command that repeats the run.
 //!
-//! Must not know: any room of the project; it would then test what it shares.
+//! Must not know: any crate of the product, because it would then share the bugs that it tests for.
 
 pub mod bench;
 pub mod client;

@@ -1,6 +1,6 @@
-//! The command line of the Kubernetes harness: `diff`, and what follows it.
+//! The command line of the Kubernetes harness, with one subcommand per suite.
 //!
-//! Must not know: how a run works; it parses, runs and prints.
+//! Must not know: how a suite works; this file only parses, runs and prints.
 
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
@@ -21,7 +21,7 @@ use engram_kubernetes_harness::{
 };
 use programs::finish;
 
-/// Holds the same conversations with the real Kubernetes programs and with ours.
+/// Runs the same tests against upstream Kubernetes and Engram, and compares the results.
 #[derive(Debug, Parser)]
 #[command(name = "engram-kubernetes")]
 struct SuiteArguments {
@@ -31,19 +31,19 @@ struct SuiteArguments {
 
 #[derive(Debug, Subcommand)]
 enum Suite {
-    /// Hold the same conversations with the real kube-apiserver and with ours.
+    /// Send the same requests to kube-apiserver and Engram, and compare the responses.
     Diff {
-        /// What the random conversations are drawn from.
+        /// The seed for the random requests.
         #[arg(long, default_value_t = 1)]
         seed: u64,
-        /// Random requests, after the scripted ones.
+        /// The number of random requests to send after the scripted ones.
         #[arg(long, default_value_t = 800)]
         random: usize,
-        /// In place of all these, make, read, change and delete the objects of a file, one as JSON
-        /// in each line.
+        /// Instead, create, read, update and delete the objects in this file, which has one JSON
+        /// object per line.
         #[arg(long, value_name = "FILE")]
         manifests: Option<PathBuf>,
-        /// Ask for protobuf wherever JSON is asked for.
+        /// Request protobuf instead of JSON.
         #[arg(long)]
         protobuf: bool,
         /// Only the scenarios whose name contains this.
@@ -52,39 +52,40 @@ enum Suite {
         #[command(flatten)]
         against: Against,
     },
-    /// Compare extension servers, protobuf, WebSocket, and priority and fairness on both.
+    /// Compare extension servers, protobuf, WebSocket, and priority and fairness on both API
+    /// servers.
     Door {
-        /// What the random schemas and requests are drawn from.
+        /// The seed for the random schemas and requests.
         #[arg(long, default_value_t = 1)]
         seed: u64,
     },
-    /// Run the same kubectl command lines against both.
+    /// Run the same kubectl commands against both API servers.
     Kubectl {
         /// Only the sections whose name contains this.
         #[arg(long)]
         only: Option<String>,
-        /// Who keeps what is declared, on both sides, in the sections that need controllers.
+        /// The controllers to run on both sides, for the sections that need them.
         #[arg(long, value_enum, default_value = "ours")]
         controllers: Controllers,
         #[command(flatten)]
         against: Against,
     },
-    /// Play the same scenarios with the real controllers and scheduler and with ours.
+    /// Run the same scenarios with the upstream controllers and scheduler and with Engram's.
     Controllers(ScenarioFlags),
-    /// Measure our controllers and scheduler beside the real ones.
+    /// Benchmark Engram's controllers and scheduler against upstream's.
     BenchControllers(BenchSizes),
     /// Run Helm, operators and other projects; `build/fetch.sh ecosystem` builds them.
     Ecosystem {
-        /// Which API server.
+        /// The API server to test.
         #[arg(long, value_enum, default_value = "ours")]
         against: ServerChoice,
         /// Only the scripts whose name contains this.
         #[arg(long, default_value = "")]
         only: String,
     },
-    /// Run the short walk in every combination of real parts and ours.
+    /// Run a short Deployment lifecycle on combinations of upstream and Engram components.
     Swap {
-        /// Only the cells whose name contains this.
+        /// Run only the combinations whose name contains this.
         #[arg(long)]
         only: Option<String>,
     },
@@ -94,36 +95,36 @@ enum Suite {
         #[arg(long, value_enum, default_value = "ours")]
         against: ServerChoice,
     },
-    /// Walk through a Deployment's life on three members, with the leader killed in the middle.
+    /// Run a Deployment's lifecycle on three members, and kill the leader midway.
     Walk {
-        /// Which API servers.
+        /// The API server implementation to test.
         #[arg(long, value_enum, default_value = "ours")]
         against: ServerChoice,
-        /// The store under them.
+        /// The store that the API servers use.
         #[arg(long, value_enum, default_value = "engram")]
         store: Under,
     },
-    /// Run the real control plane on three members of the real etcd, then of ours.
+    /// Run the upstream control plane on a three-member etcd cluster, then on Engram.
     ControlPlane {
-        /// ConfigMaps; the leader is killed in their middle.
+        /// The number of ConfigMaps to write; the leader is killed halfway through.
         #[arg(long, default_value_t = 500)]
         maps: usize,
         /// Replicas of the Deployment.
         #[arg(long, default_value_t = 5)]
         replicas: usize,
-        /// More flags of kube-apiserver, for both.
+        /// Additional kube-apiserver flags, used in both runs.
         #[arg(long, allow_hyphen_values = true)]
         flag: Vec<String>,
     },
-    /// Measure beside the real kube-apiserver on the real etcd.
+    /// Benchmark Engram against kube-apiserver on etcd.
     Bench {
-        /// Rounds, in which the sides take turns; a row is their median.
+        /// The number of rounds, in which the sides alternate. Each result is the median.
         #[arg(long, default_value = "5")]
         rounds: std::num::NonZeroUsize,
         /// ConfigMaps created at the same time.
         #[arg(long, default_value_t = 1_000)]
         created: usize,
-        /// Clients that create them.
+        /// The number of clients that create the ConfigMaps.
         #[arg(long, default_value_t = 50)]
         clients: usize,
         /// ConfigMaps that are listed.
@@ -135,16 +136,17 @@ enum Suite {
         /// Replicas of the Deployment.
         #[arg(long, default_value_t = 500)]
         replicas: usize,
-        /// Percent of 10,000 watches, 150,000 objects and 1,000 definitions; 0 leaves them out.
+        /// The size of the large tests, as a percentage of 10,000 watches, 150,000 objects and
+        /// 1,000 CRDs; 0 skips them.
         #[arg(long, default_value_t = 100)]
         large_percent: usize,
     },
-    /// Record anew what the real kube-apiserver answers to the cases of the kinds.
+    /// Record kube-apiserver's responses to the golden test cases of each kind.
     Record {
         /// The folder of the recordings.
         #[arg(default_value = "objects/apiserver/src/resources/golden")]
         folder: PathBuf,
-        /// Write nothing; fail where an answer is not the recorded one.
+        /// Write nothing, and fail if a response differs from the recording.
         #[arg(long)]
         check: bool,
     },
@@ -152,15 +154,15 @@ enum Suite {
     Extremes(extremes::ExtremesFlags),
     /// Measure the CPU time and memory of large requests.
     Cost(cost::CostFlags),
-    /// Print the page of differences that the documents hold.
+    /// Print the documentation page that lists the differences from Kubernetes.
     Page {
         /// Print the page of the exceptions that the suites make instead.
         #[arg(long)]
         comparisons: bool,
     },
-    /// Hold conversations with both in which webhooks take part.
+    /// Compare both API servers on requests that involve webhooks.
     Webhooks {
-        /// What the random policies are drawn from.
+        /// The seed for the random policies.
         #[arg(long, default_value_t = 1)]
         seed: u64,
         /// How many random policies of each kind there are.
@@ -172,7 +174,7 @@ enum Suite {
         #[command(flatten)]
         against: Against,
     },
-    /// Send bad input to both.
+    /// Send invalid requests to both API servers.
     BadInput {
         /// Only the cases whose name contains this.
         #[arg(long)]
@@ -182,19 +184,20 @@ enum Suite {
     },
 }
 
-/// What is compared with the real kube-apiserver, and how the findings are shown.
+/// Options that select the server to compare with kube-apiserver, and how differences are reported.
 #[derive(Debug, Args)]
 struct Against {
-    /// Ours, or the real one once more: then there must be no difference at all.
+    /// The API server to compare: `ours` for Engram, or `real` for a second kube-apiserver, which
+    /// must show no differences.
     #[arg(long, value_enum, default_value = "ours")]
     against: ServerChoice,
-    /// The store under it.
+    /// The store that the compared API server uses.
     #[arg(long, value_enum, default_value = "etcd")]
     store: Under,
-    /// Groups of differences that are printed.
+    /// The number of groups of differences to print.
     #[arg(long, default_value_t = 25)]
     groups: usize,
-    /// Show what the accepted rows cover as well, and count it as different.
+    /// Also show the accepted differences, and count them as failures.
     #[arg(long)]
     accepted: bool,
     /// A file that all groups are written to.
@@ -216,7 +219,7 @@ enum Under {
 
 #[derive(Debug, Clone, Copy, ValueEnum, PartialEq, Eq)]
 enum Controllers {
-    /// No one: sections that need them are left out.
+    /// Run no controllers, and skip the sections that need them.
     None,
     Ours,
 }
@@ -325,7 +328,7 @@ async fn run(suite: Suite) -> Result<()> {
     }
 }
 
-/// The real one, and what it is compared with.
+/// Starts kube-apiserver and the API server that is compared with it.
 async fn pair(
     programs: &Programs,
     folder: &std::path::Path,
@@ -497,7 +500,7 @@ async fn walk_through(programs: &Programs, against: ServerChoice, store: Under) 
     judge("walk", &walked, "engram-kubernetes walk")
 }
 
-/// Prints what held and what did not.
+/// Prints the passed and failed checks, and the suite summary.
 fn judge(suite: &str, walked: &walk::WalkOutcome, again: &str) -> Result<()> {
     for line in &walked.passed {
         println!("held: {line}");
@@ -534,7 +537,7 @@ fn count_unused(unused: &[String], is_whole: bool, against: &Against) -> u64 {
     unused.len() as u64
 }
 
-/// Holds the conversations with webhooks and policies, then compares the audit logs.
+/// Runs the webhook and policy scenarios, then compares the audit logs.
 async fn admit(
     programs: &Programs,
     seed: u64,

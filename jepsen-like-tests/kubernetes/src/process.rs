@@ -1,6 +1,6 @@
-//! The programs of a run, each started in the run's folder with a log of its own.
+//! Starts the programs of a run, each in the run's directory with its own log.
 //!
-//! Invariant: a process ends with the value that owns it, and also when this program is killed.
+//! Invariant: a process is killed when its handle is dropped, and also when this program is killed.
 //!
 //! Must not know: what the programs are for.
 
@@ -10,9 +10,9 @@ use anyhow::{Result, bail};
 
 pub use programs::{Process, Programs, free_ports};
 
-/// The programs of a run.
+/// Locates the programs of a run.
 ///
-/// *Errors*: a real program is missing; the message says which command makes it.
+/// *Errors*: an upstream program is missing; the message names the command that fetches it.
 pub fn find() -> Result<Programs> {
     Programs::with_peers(&["etcd", "kube-apiserver"])
 }
@@ -27,7 +27,7 @@ pub fn start(name: &str, program: &Path, arguments: &[String], folder: &Path) ->
     }
     let mut command = programs::with_this_thread(program);
     command.args(arguments).current_dir(folder);
-    // The real programs are measured with their own defaults.
+    // Measure the upstream programs with their default garbage collector settings.
     command.env_remove("GOGC").env_remove("GOMEMLIMIT");
     Process::start(name, command, &folder.join(format!("{name}.log")))
 }

@@ -1,13 +1,14 @@
-//! Records the real kube-apiserver's answers to the test cases of the kinds: the requests in
-//! `objects/apiserver/src/resources/golden/*.txt` are kept, the answers below them are rewritten.
+//! Records kube-apiserver's responses to the golden test cases of each kind. The requests in
+//! `objects/apiserver/src/resources/golden/*.txt` are kept, and the responses below them are
+//! rewritten.
 //!
 //! `golden.rs` beside those files describes their format.
 //!
 //! Invariants: a case is sent with `dryRun=All` and changes nothing; values that differ between
-//! runs (uids, times, long texts) are normalized; messages about a whole version, rather than an
-//! object, are left out.
+//! runs (UIDs, times, long texts) are normalized; messages about a whole version, rather than an
+//! object, are omitted.
 //!
-//! Must not know: what our server answers.
+//! Must not know: Engram's responses.
 
 use std::collections::HashMap;
 use std::fmt::Write as _;
@@ -19,32 +20,32 @@ use serde_json::{Value, json};
 
 use crate::client::{ApiAnswer, Client};
 
-/// What every uid is written as.
+/// The placeholder that replaces every UID.
 const UID: &str = "uid-0";
-/// What the time of an answer is written as.
+/// The placeholder that replaces the current time in a response.
 const NOW: &str = "2020-01-01T00:00:00Z";
-/// Quoted texts of so many bytes are cut.
+/// The length in bytes from which a quoted string is truncated.
 const LONG_BYTES: usize = 200;
-/// What is left of one that is cut.
+/// The number of bytes kept from a truncated string.
 const CUT_BYTES: usize = 19;
-/// What the server gives an object of its own, new each time.
+/// The metadata fields that the server sets, which differ between runs.
 const GIVEN: [&str; 5] =
     ["uid", "resourceVersion", "generation", "creationTimestamp", "managedFields"];
 
-/// A file, recorded again.
+/// The result of re-recording a golden file.
 #[derive(Debug)]
 pub struct RecordedFile {
     /// The file's text.
     pub text: String,
-    /// The cases in it.
+    /// The number of cases in the file.
     pub cases: u64,
-    /// The cases whose answer is not the one that the file had, each in a line.
+    /// One line for each case whose response differs from the previous recording.
     pub changed: Vec<String>,
 }
 
-/// Asks the cases of a file and writes their answers in place of those it has.
+/// Sends the cases of a file and replaces their recorded responses.
 ///
-/// *Errors*: the file has not the form, or the server cannot be asked what a case asks.
+/// *Errors*: the file is malformed, or a request cannot be sent.
 pub async fn record(client: &Client, text: &str) -> Result<RecordedFile> {
     let mut recorded = RecordedFile { text: String::new(), cases: 0, changed: Vec::new() };
     let mut paths = HashMap::new();
@@ -93,8 +94,8 @@ pub async fn record(client: &Client, text: &str) -> Result<RecordedFile> {
     Ok(recorded)
 }
 
-/// Whether the lines are the same in another order: the real server returns some in map order,
-/// which differs each time.
+/// Returns whether the lines differ only in order. kube-apiserver returns some lines in map order,
+/// which varies between runs.
 fn is_reordered(had: &[String], answer: &[String]) -> bool {
     let sorted = |lines: &[String]| {
         let mut lines = lines.to_vec();
@@ -104,7 +105,7 @@ fn is_reordered(had: &[String], answer: &[String]) -> bool {
     had != answer && sorted(had) == sorted(answer)
 }
 
-/// An object that cases change, and where it is.
+/// The base object that cases modify, and its API path.
 #[derive(Debug)]
 struct Base {
     version: String,
@@ -112,8 +113,8 @@ struct Base {
     folder: String,
     name: String,
     object: Value,
-    /// As it is in the store, where it is put when the first case replaces it: until then its name
-    /// is free for those that create it.
+    /// The stored object. It is created only when a case first updates it, so that earlier create
+    /// cases can use its name.
     stored: Option<Value>,
 }
 
@@ -147,7 +148,7 @@ impl Base {
         self.stored.as_ref().context("it was made just now")
     }
 
-    /// Changes what is in the store, the status with the rest.
+    /// Applies changes to the stored object, including its status.
     async fn give(&mut self, client: &Client, changes: &str) -> Result<()> {
         for part in ["", "/status"] {
             let path = format!("{}/{}{part}", self.folder, self.name);
@@ -160,7 +161,7 @@ impl Base {
         Ok(())
     }
 
-    /// The lines that a case is answered with.
+    /// Sends a case and returns the lines of its response.
     async fn ask(&mut self, client: &Client, verb: &str, changes: &str) -> Result<Vec<String>> {
         let (folder, own) = (self.folder.clone(), format!("{}/{}", self.folder, self.name));
         let (method, path, object) = match verb {
@@ -195,7 +196,7 @@ impl Base {
     }
 }
 
-/// Where the objects of a kind are.
+/// Returns the collection path of a kind, using discovery.
 async fn path(client: &Client, version: &str, kind: &str, scope: &str) -> Result<String> {
     let root = if version.contains('/') { "/apis" } else { "/api" };
     let list = body(&ask(client, "GET", &format!("{root}/{version}"), None).await?)?;
@@ -225,7 +226,7 @@ fn body(answer: &ApiAnswer) -> Result<Value> {
         .with_context(|| String::from_utf8_lossy(&answer.body).into_owned())
 }
 
-/// A cause in a line.
+/// Formats a status cause as one line.
 fn cause(cause: &Value) -> Result<String> {
     let text = |name: &str| cause[name].as_str().unwrap_or_default();
     let line = format!("{} {}: {}", text("reason"), text("field"), text("message"));
@@ -233,7 +234,7 @@ fn cause(cause: &Value) -> Result<String> {
     Ok(shortened(&with_one_uid(first)))
 }
 
-/// Long quoted texts are cut.
+/// Truncates long quoted strings.
 fn shortened(line: &str) -> String {
     let quoted = line.split('"').enumerate().map(|(index, part)| match index % 2 {
         1 if part.len() >= LONG_BYTES => format!("{}...", &part[..CUT_BYTES]),
@@ -242,7 +243,7 @@ fn shortened(line: &str) -> String {
     quoted.collect::<Vec<_>>().join("\"")
 }
 
-/// Each uid that the server drew is written as the same one.
+/// Replaces every UID with the same placeholder.
 fn with_one_uid(text: &str) -> String {
     let mut rest = text;
     let mut written = String::new();
@@ -262,7 +263,7 @@ fn is_uid(word: &str) -> bool {
     })
 }
 
-/// An object in a line, without what the server gave it and with the same time in every run.
+/// Formats an object as one line, without server-set metadata and with the current time normalized.
 fn shown(mut object: Value) -> String {
     let created = object["metadata"]["creationTimestamp"].as_str().unwrap_or_default().to_owned();
     if let Some(metadata) = object["metadata"].as_object_mut() {
@@ -277,14 +278,14 @@ fn shown(mut object: Value) -> String {
     with_one_uid(&quoted.collect::<Vec<_>>().join("\""))
 }
 
-/// The texts of the warnings: `299 - "text"`.
+/// Extracts the texts from `Warning` headers of the form `299 - "text"`.
 fn warnings(headers: &HeaderMap) -> impl Iterator<Item = String> {
     let values = headers.get_all("warning").iter().filter_map(|value| value.to_str().ok());
     let quoted = values.filter_map(|value| value.split_once('"')?.1.strip_suffix('"'));
     quoted.map(|text| text.replace("\\\"", "\"").replace("\\\\", "\\"))
 }
 
-/// The object with its changes.
+/// Returns a copy of the object with the changes applied.
 fn changed(object: &Value, changes: &str) -> Result<Value> {
     let mut object = object.clone();
     for change in changes.split(" ; ").map(str::trim).filter(|change| !change.is_empty()) {
@@ -305,7 +306,7 @@ fn literal(text: &str) -> Result<Value> {
     serde_json::from_str(text).with_context(|| text.to_owned())
 }
 
-/// A path in steps: `a.b[0]["c.d"]`.
+/// Splits a path such as `a.b[0]["c.d"]` into its steps.
 fn steps(path: &str) -> Result<Vec<&str>> {
     let mut steps = Vec::new();
     let mut rest = path;

@@ -1,8 +1,8 @@
-//! The table of what is served and which suite exercises it, made from the facts of the schema and
-//! from what the suites themselves ask.
+//! Generates the table of served resources and the suites that exercise each, from the schema and
+//! the suites' own requests.
 //!
-//! Invariant: a resource is said to be exercised by a suite when a request, or a command line, of
-//! that suite names it.
+//! Invariant: a suite exercises a resource if one of its requests or command lines names that
+//! resource.
 //!
 //! Must not know: how a suite is run.
 
@@ -80,11 +80,11 @@ fn shown(verbs: &[Name]) -> String {
     if verbs == ALL { "all".to_owned() } else { verbs.join(", ") }
 }
 
-/// What the suites ask.
+/// The requests and commands that the suites send.
 struct Suites {
     /// The paths of all requests, by suite.
     conversations: [(&'static str, Vec<String>); 4],
-    /// Words of the command lines.
+    /// The resource names and kinds used in the kubectl script.
     words: Vec<String>,
 }
 
@@ -112,7 +112,7 @@ impl Suites {
         })
     }
 
-    /// The suites that name a resource; discovery is compared for each.
+    /// Returns the suites that use a resource. Discovery is compared for every resource.
     fn of(&self, facts: &ResourceFacts) -> Vec<&'static str> {
         let mut found = vec!["discovery"];
         for (suite, asked) in &self.conversations {
@@ -131,7 +131,7 @@ impl Suites {
     }
 }
 
-/// The paths that scenarios ask for.
+/// Returns the paths that the scenarios request.
 fn asked(scenarios: &[Scenario]) -> Vec<String> {
     let path = |target: &str| target.split('?').next().unwrap_or_default().to_owned();
     let acts = scenarios.iter().flat_map(|scenario| &scenario.acts);
@@ -144,7 +144,7 @@ fn asked(scenarios: &[Scenario]) -> Vec<String> {
     .collect()
 }
 
-/// Whether a path is of a resource.
+/// Returns whether a request path addresses the resource.
 fn is_at(path: &str, facts: &ResourceFacts) -> bool {
     let root = if facts.group.is_empty() { "/api/" } else { "/apis/" };
     let Some(rest) = path.strip_prefix(root) else { return false };
@@ -157,7 +157,8 @@ fn is_at(path: &str, facts: &ResourceFacts) -> bool {
     }
 }
 
-/// What a command line names: `get cm,secret`, `set image deployment/web`.
+/// Returns the resource names in a command line such as `get cm,secret` or `set image
+/// deployment/web`.
 fn named(line: &[String]) -> Vec<String> {
     let words = line.iter().filter(|word| !word.starts_with('-')).enumerate();
     let words = words.filter(|(at, word)| *at == 1 || word.contains('/'));

@@ -1,9 +1,9 @@
-//! The two sides of a comparison: an API server on a store, brought up and waited for.
+//! Starts one side of a comparison, an API server on a store, and waits until it is ready.
 //!
-//! Invariants: everything lives in one temporary folder and on free loopback ports; the processes
-//! end with the side; ready means that `/readyz` said ok.
+//! Invariants: a side uses one temporary directory and free loopback ports. Its processes stop when
+//! it is dropped. It is ready once `/readyz` succeeds.
 //!
-//! Must not know: what is asked of a side.
+//! Must not know: the requests sent to a side.
 
 use std::path::{Path, PathBuf};
 use std::time::Duration;
@@ -15,54 +15,54 @@ use crate::client::Client;
 use crate::pause;
 use crate::process::{self, Process, Programs, free_ports};
 
-/// The usual user of a run: in `system:masters`.
+/// The token of the default user, who is in `system:masters`.
 pub const TOKEN: &str = "admin-token";
-/// A user without a group and without rights, called `worker`.
+/// The token of the user `worker`, who has no group and no permissions.
 pub const WORKER_TOKEN: &str = "worker-token";
-/// The users of the real kube-controller-manager and kube-scheduler, as kubeadm names them.
+/// The user names of kube-controller-manager and kube-scheduler, as in kubeadm.
 pub(crate) const MANAGER: &str = "system:kube-controller-manager";
 const SCHEDULER: &str = "system:kube-scheduler";
-/// By default the real ones hold themselves back to 20 requests a second; that is not what is
-/// compared.
+/// Flags that lift the upstream components' default limit of 20 requests per second, which would
+/// distort comparisons.
 const UNTHROTTLED: [&str; 2] = ["--kube-api-qps=5000", "--kube-api-burst=5000"];
 const READY: Duration = Duration::from_secs(90);
 
-/// What an API server makes last of its own objects: how to reach itself.
+/// The last objects that an API server creates at startup: its own Service and EndpointSlice.
 const MADE_LAST: [&str; 2] = [
     "/api/v1/namespaces/default/services/kubernetes",
     "/apis/discovery.k8s.io/v1/namespaces/default/endpointslices/kubernetes",
 ];
 
-/// Which API server.
+/// The API server implementation.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Api {
-    /// The real kube-apiserver.
+    /// The upstream kube-apiserver.
     Real,
-    /// Ours.
+    /// Engram's API server.
     Ours,
 }
 
-/// Which store is under it.
+/// The store implementation behind an API server.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Store {
-    /// The real etcd.
+    /// Upstream etcd.
     Etcd,
-    /// Ours.
+    /// Engram's store.
     Engram,
 }
 
-/// As whom the real controllers come.
+/// The identities that the upstream controllers use.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Accounts {
-    /// As the administrator of the run, all of them.
+    /// All controllers act as the administrator.
     Admin,
     /// Each program as its own user and each controller as its own service account, with the rights
     /// that the bootstrap roles give them.
     Own,
 }
 
-/// Admission plugins that are off in each run: those that are missing in ours, ServiceAccount, as
-/// no controller makes accounts here, webhooks and policies.
+/// The admission plugins that are disabled by default: plugins that Engram lacks, webhooks and
+/// policies, and ServiceAccount, because no controller creates accounts here.
 const ADMISSION_OFF: &[&str] = &[
     "MutatingAdmissionPolicy",
     "MutatingAdmissionWebhook",
@@ -76,20 +76,20 @@ const ADMISSION_OFF: &[&str] = &[
 /// configurations that they write name servers that must not be called.
 pub const WITH_WEBHOOKS: &str = "--disable-admission-plugins=PodGroupProtection,ServiceAccount";
 
-/// An API server and what is under it.
+/// An API server with its store and related processes.
 #[derive(Debug)]
 pub struct Side {
-    /// How it is called in what is printed.
+    /// The name of the side in output.
     pub name: String,
-    /// The folder of its files and logs.
+    /// The directory for the side's files and logs.
     pub folder: PathBuf,
-    /// Its HTTPS port.
+    /// The HTTPS port of the API server.
     pub port: u16,
-    /// A client of it.
+    /// A client for the API server.
     pub client: Client,
-    /// A kubeconfig for it.
+    /// A kubeconfig for the API server.
     pub kubeconfig: PathBuf,
-    /// Its processes: the store first, then the API server, then whatever a run adds.
+    /// The side's processes: the store, then the API server, then any that a run adds.
     pub processes: Vec<Process>,
     /// How long the API server took from its start to ready.
     pub ready_after: Duration,
@@ -113,8 +113,8 @@ impl Side {
         Self::join(programs, folder, name, api, vec![store], &endpoints, flags).await
     }
 
-    /// Starts an API server on a store that runs, and waits until it is ready. `processes` are
-    /// those that end with it.
+    /// Starts an API server on a running store, and waits until it is ready. `processes` are
+    /// stopped together with the side.
     pub async fn join(
         programs: &Programs,
         folder: &Path,
@@ -144,7 +144,7 @@ impl Side {
         Ok(side)
     }
 
-    /// Waits until `/readyz` says ok, or a process has ended.
+    /// Waits until `/readyz` succeeds, or fails if a process has exited.
     pub async fn wait_ready(&mut self) -> Result<()> {
         let Self { client, processes, name, .. } = self;
         let what = format!("{name} is ready");
@@ -164,14 +164,14 @@ impl Side {
         ready.await.with_context(|| self.logs())?.map_err(|ended| anyhow::anyhow!(ended))
     }
 
-    /// The ends of all logs.
+    /// Returns the last lines of every log.
     #[must_use]
     pub fn logs(&self) -> String {
         let tails = self.processes.iter().map(|it| format!("-- {}:\n{}", it.name(), it.tail()));
         tails.collect::<Vec<_>>().join("\n")
     }
 
-    /// Starts the real kube-controller-manager and kube-scheduler as clients of this side.
+    /// Starts kube-controller-manager and kube-scheduler as clients of this side.
     pub fn start_real_controllers(
         &mut self,
         programs: &Programs,
@@ -211,7 +211,8 @@ impl Side {
         Ok(())
     }
 
-    /// Starts our controllers (scheduler and simulated nodes among them) as clients of this side.
+    /// Starts Engram's controllers, including the scheduler and simulated nodes, as clients of this
+    /// side.
     pub fn start_our_controllers(&mut self, programs: &Programs, flags: &[&str]) -> Result<()> {
         let mut arguments =
             vec!["controllers".to_owned(), format!("--kubeconfig={}", self.kubeconfig.display())];
@@ -256,7 +257,8 @@ pub fn start_store_member(
     process::start(&format!("store-{number}"), &program, &arguments, folder)
 }
 
-/// Starts an API server on a store's endpoints. Of a flag that is given, no other value counts.
+/// Starts an API server on a store's endpoints. Each flag in `flags` replaces the default of the
+/// same name.
 pub fn start_api(
     programs: &Programs,
     folder: &Path,
@@ -287,7 +289,7 @@ pub fn start_api(
         "--allow-privileged=true".to_owned(),
         format!("--disable-admission-plugins={}", ADMISSION_OFF.join(",")),
     ];
-    // The values of a list that is given twice would add up.
+    // Remove overridden defaults, because the values of a repeated list flag would accumulate.
     let name = |flag: &str| flag.split('=').next().unwrap_or_default().to_owned();
     arguments.retain(|own| flags.iter().all(|flag| name(flag) != name(own)));
     arguments.extend(flags.iter().map(|&flag| flag.to_owned()));
@@ -301,7 +303,7 @@ pub fn start_api(
     process::start(&format!("apiserver-{port}"), &program, &arguments, folder)
 }
 
-/// The key that service account tokens are signed with, made once in a folder.
+/// Returns the path of the service account signing key, and generates the key on first use.
 fn service_account_key(folder: &Path) -> Result<PathBuf> {
     let path = folder.join("service-accounts.key");
     if !path.exists() {

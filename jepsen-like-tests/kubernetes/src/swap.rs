@@ -1,9 +1,9 @@
-//! Swap cells: each part of the control plane beside the real counterparts of the others.
+//! Tests combinations (cells) of Engram and upstream control plane components.
 //!
-//! Invariant: a cell passes when the short walk does: a Deployment is created and gets ready, is
-//! scaled, rolled, undone with kubectl, and leaves nothing behind when it is deleted.
+//! Invariant: a cell passes if a Deployment can be created, becomes ready, is scaled, updated and
+//! rolled back with kubectl, and leaves nothing behind when deleted.
 //!
-//! Must not know: how the parts work.
+//! Must not know: how the components work.
 
 use std::path::Path;
 use std::time::{Duration, Instant};
@@ -15,34 +15,34 @@ use crate::process::Programs;
 use crate::sides::{Accounts, Api, Side, Store};
 use crate::workload::Deployment;
 
-/// How long each step of the walk may take.
+/// The timeout for each step of the Deployment's lifecycle.
 const PATIENCE: Duration = Duration::from_secs(60);
 
-/// Who keeps what is declared.
+/// The controllers and scheduler to run.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum ControllerChoice {
-    /// kube-controller-manager and kube-scheduler, with our simulated nodes.
+    /// kube-controller-manager and kube-scheduler, with Engram's simulated nodes.
     Real,
-    /// The same, with nothing but their own rights.
+    /// The upstream components, limited to their own RBAC permissions.
     Restricted,
-    /// Ours.
+    /// Engram's controllers and scheduler.
     Ours,
 }
 
-/// One combination.
+/// One combination of API server, store and controllers.
 #[derive(Debug, Clone, Copy)]
 pub struct Cell {
-    /// What it is, in words.
+    /// A description of the combination.
     pub name: &'static str,
     /// The API server.
     pub api: Api,
-    /// The store under it.
+    /// The store behind the API server.
     pub store: Store,
-    /// Who keeps what is declared.
+    /// The controllers and scheduler.
     pub keepers: ControllerChoice,
 }
 
-/// All cells.
+/// All combinations to test.
 pub const CELLS: &[Cell] = &[
     Cell {
         name: "ours on our store, our controllers",
@@ -82,7 +82,7 @@ pub const CELLS: &[Cell] = &[
     },
 ];
 
-/// Starts the keepers of a side, with that many simulated nodes.
+/// Starts the chosen controllers on a side, with `nodes` simulated nodes.
 pub fn start_keepers(
     side: &mut Side,
     programs: &Programs,
@@ -103,10 +103,10 @@ pub fn start_keepers(
     }
 }
 
-/// Simulated nodes of a cell.
+/// The number of simulated nodes in each cell.
 const NODES: usize = 3;
 
-/// Runs one cell; gives what each step took.
+/// Runs one cell and returns the duration of each step.
 pub async fn run(programs: &Programs, folder: &Path, cell: &Cell) -> Result<String> {
     let flags: &[&str] = match cell.keepers {
         ControllerChoice::Restricted => &["--authorization-mode=Node,RBAC"],
@@ -119,7 +119,7 @@ pub async fn run(programs: &Programs, folder: &Path, cell: &Cell) -> Result<Stri
     Ok(walked)
 }
 
-/// *Errors*: a program was refused something that it may do in Kubernetes.
+/// Fails if a log shows that a component was denied a permission that it has in Kubernetes.
 fn expect_rights(side: &Side) -> Result<()> {
     for process in &side.processes {
         let log = std::fs::read(process.log())?;
@@ -170,9 +170,9 @@ async fn expect_image(web: &Deployment<'_>, image: &str) -> Result<()> {
     Ok(())
 }
 
-/// Runs a kubectl command line against a side.
+/// Runs a kubectl command against a side.
 ///
-/// *Errors*: it failed; what it said.
+/// *Errors*: kubectl failed; the message includes its standard error.
 pub async fn kubectl(programs: &Programs, side: &Side, arguments: &[&str]) -> Result<()> {
     let mut command = Command::new(programs.peer("kubectl"));
     command.args(arguments).env("KUBECONFIG", &side.kubeconfig).env("HOME", &side.folder);

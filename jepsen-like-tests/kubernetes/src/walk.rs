@@ -1,11 +1,11 @@
-//! The walk-through on three members with three API servers: the store's leader is killed in the
-//! middle of a rollout, and after it an API server.
+//! Runs a Deployment's lifecycle on three members with three API servers. The store's leader is
+//! killed during a rollout, and then an API server is killed.
 //!
-//! Invariants: what is judged is what a watch on an API server of its own said, from before the
-//! Deployment is created until after it is gone: never fewer pods available than the Deployment
-//! allows once they all were, no pod on two nodes, no name or uid given twice, none left over.
+//! Invariants: the checks use a watch on a separate API server, from before the Deployment is
+//! created until after it is gone. Once all pods are available, availability never drops below the
+//! Deployment's limit. No pod is on two nodes, no name or UID is reused, and no pod is left over.
 //!
-//! Must not know: how the servers find their leader again.
+//! Must not know: how the servers find the new leader.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
@@ -21,23 +21,23 @@ use crate::process::Programs;
 use crate::sides::{Api, Side, Store};
 use crate::workload::{Deployment, get, is_available, pods};
 
-/// API servers, as many as members.
+/// The number of API servers, one per store member.
 const SERVERS: usize = 3;
 const REPLICAS: usize = 6;
 const PATIENCE: Duration = Duration::from_secs(90);
 
-/// What the walk came to.
+/// The results of a scenario's checks.
 #[derive(Debug, Default)]
 pub struct WalkOutcome {
-    /// What was checked and held, in words.
+    /// Descriptions of the checks that passed.
     pub passed: Vec<String>,
-    /// What did not hold.
+    /// Descriptions of the checks that failed.
     pub failed: Vec<String>,
 }
 
-/// Walks.
+/// Runs the scenario.
 ///
-/// *Errors*: a step did not come to its end.
+/// *Errors*: a step did not complete.
 pub async fn run(
     programs: &Programs,
     folder: &Path,
@@ -61,7 +61,7 @@ async fn walk(cluster: &mut ApiCluster, programs: &Programs) -> Result<WalkOutco
     let watched = format!("{}?watch=true&labelSelector=app%3Dweb", pods());
     let watch = third.watch(&watched, &[("Accept", "application/json")]).await?;
     let web = Deployment::new(&first, "web", PATIENCE);
-    // A pod counts a second after it is ready, so that the rollout has a middle.
+    // Set `minReadySeconds` to 1, so that the rollout lasts long enough to be interrupted.
     web.create_slow(REPLICAS, "demo:1", 1).await?;
     web.settled(REPLICAS).await.context("create")?;
     let full_at = watch.count().0;
@@ -102,7 +102,8 @@ async fn walk(cluster: &mut ApiCluster, programs: &Programs) -> Result<WalkOutco
     Ok(walked)
 }
 
-/// A write comes true though an API server, and with it the controllers in its care, is gone.
+/// Checks that a scale-up takes effect after the first API server is killed, which cuts off its
+/// controllers.
 async fn without_the_first(second: &Client, third: &Client) -> Result<String> {
     let killed = Instant::now();
     Deployment::new(second, "web", PATIENCE).scale(REPLICAS + 1).await?;
@@ -125,7 +126,7 @@ async fn rolling(client: &Client) -> Result<()> {
     .await
 }
 
-/// Notes what was checked.
+/// Records a check as passed or failed.
 pub(crate) fn note(walked: &mut WalkOutcome, holds: bool, what: &str) {
     let list = if holds { &mut walked.passed } else { &mut walked.failed };
     list.push(what.to_owned());
@@ -165,7 +166,8 @@ fn deleted(watch: &WatchStream) -> bool {
     alive.is_empty()
 }
 
-/// Replays the watch between two of its events.
+/// Replays the watch and checks its events. Pod counts are checked between the events `full_at` and
+/// `settled_at`.
 fn judge_watch(watch: &WatchStream, full_at: usize, settled_at: usize, walked: &mut WalkOutcome) {
     let mut pods: BTreeMap<String, Value> = BTreeMap::new();
     let mut nodes: BTreeMap<String, String> = BTreeMap::new();

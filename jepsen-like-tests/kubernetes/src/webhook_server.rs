@@ -28,20 +28,22 @@ use tokio_rustls::TlsAcceptor;
 
 use crate::widget_conversion;
 
-/// What a webhook answers.
+/// The reply that the webhook sends.
 #[derive(Debug, Clone, PartialEq)]
 pub enum Reply {
-    /// The member `response` of a review; its uid is that of the question unless it has one.
+    /// The `response` field of a review. Its UID defaults to the request's UID.
     Response(Value),
-    /// Any answer: code, media type and body, in which `<uid>` stands for the question's.
+    /// A raw response: status code, media type and body. `<uid>` in the body is replaced with the
+    /// request's UID.
     Raw(u16, String, String),
-    /// None.
+    /// The webhook never responds.
     Hang,
-    /// It labels the object at this path of the API server on this port, and allows if that worked.
+    /// The webhook labels the object at this path through the API server on this port, and allows
+    /// the request if that succeeds.
     CallBack(u16, String),
 }
 
-/// One question: the path with its query, and the body.
+/// One request received by the webhook: the path with its query, and the body.
 pub type Question = (String, Value);
 
 #[derive(Debug, Default)]
@@ -55,14 +57,14 @@ struct WebhookState {
 pub struct WebhookIdentity {
     certificate: CertificateDer<'static>,
     key: Vec<u8>,
-    /// As a configuration wants it: PEM in base64.
+    /// The certificate as base64-encoded PEM, for the `caBundle` of a webhook configuration.
     pub ca_bundle: String,
 }
 
 impl WebhookIdentity {
-    /// A new one.
+    /// Generates a self-signed certificate.
     ///
-    /// *Errors*: there is no randomness.
+    /// *Errors*: key generation failed.
     pub fn new() -> Result<Self> {
         let names = ["127.0.0.1".to_owned(), "localhost".to_owned()];
         let pair = rcgen::generate_simple_self_signed(names)?;
@@ -72,7 +74,7 @@ impl WebhookIdentity {
     }
 }
 
-/// See the module's page.
+/// An HTTPS webhook server that sends configured replies and records requests.
 #[derive(Debug)]
 pub struct WebhookServer {
     port: u16,

@@ -2,11 +2,12 @@
 
 use serde_json::{Value, json};
 
-/// The versions, each with its name for the replicas. The first is stored.
+/// The versions, each with the name of its replicas field. The first is the storage version.
 pub(crate) const VERSIONS: [(&str, &str); 2] = [("v1", "size"), ("v2", "count")];
 
-/// The response to the request of a ConversionReview. `edits` has values by paths with dots, which
-/// are then written into it; `object` stands for the first converted object.
+/// Returns the response to a ConversionReview request. `edits` maps dotted paths to values, which
+/// are then written into the response; the path segment `object` stands for the first converted
+/// object.
 pub(crate) fn convert(request: &Value, edits: &Value) -> Value {
     let wanted = request["desiredAPIVersion"].as_str().unwrap_or_default();
     let [(first, one), (_, other)] = VERSIONS;

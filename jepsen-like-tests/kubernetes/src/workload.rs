@@ -1,8 +1,8 @@
-//! A Deployment as a client sees it: declared, changed, waited for.
+//! A client-side helper that creates, changes and waits for a Deployment.
 //!
-//! Invariant: every wait has a deadline and says what was seen last.
+//! Invariant: every wait has a deadline, and reports the last observed state on timeout.
 //!
-//! Must not know: which API server it speaks to, or who keeps what is declared.
+//! Must not know: which API server or controllers are running.
 
 use std::time::Duration;
 
@@ -16,7 +16,7 @@ use crate::pause;
 /// The namespace of all workloads.
 pub const NAMESPACE: &str = "default";
 
-/// A Deployment by its name.
+/// A handle for a Deployment, identified by name.
 #[derive(Debug)]
 pub struct Deployment<'a> {
     client: &'a Client,
@@ -25,18 +25,18 @@ pub struct Deployment<'a> {
 }
 
 impl<'a> Deployment<'a> {
-    /// It need not exist yet.
+    /// Creates a handle. The Deployment need not exist yet.
     #[must_use]
     pub fn new(client: &'a Client, name: &'a str, patience: Duration) -> Self {
         Self { client, name, patience }
     }
 
-    /// Declares it.
+    /// Creates the Deployment.
     pub async fn create(&self, replicas: usize, image: &str) -> Result<()> {
         self.create_slow(replicas, image, 0).await
     }
 
-    /// Declares it so that a pod counts as available some seconds after it is ready.
+    /// Creates the Deployment with `minReadySeconds` set to `seconds`.
     pub async fn create_slow(&self, replicas: usize, image: &str, seconds: u32) -> Result<()> {
         let labels = json!({"app": self.name});
         let container = json!({"name": "main", "image": image});
@@ -58,13 +58,13 @@ impl<'a> Deployment<'a> {
         self.patch(&json!({"spec": {"replicas": replicas}})).await
     }
 
-    /// Changes the image, so that it rolls.
+    /// Changes the image, which starts a rollout.
     pub async fn set_image(&self, image: &str) -> Result<()> {
         let container = json!({"name": "main", "image": image});
         self.patch(&json!({"spec": {"template": {"spec": {"containers": [container]}}}})).await
     }
 
-    /// Deletes it, and what belongs to it in the background.
+    /// Deletes the Deployment, with background deletion of its dependents.
     pub async fn delete(&self) -> Result<()> {
         let one = format!("{}/{}", deployments(), self.name);
         let options = json!({"propagationPolicy": "Background"});
@@ -89,7 +89,7 @@ impl<'a> Deployment<'a> {
         .await
     }
 
-    /// Waits until nothing that it owned is left.
+    /// Waits until all of the Deployment's ReplicaSets and pods are gone.
     pub async fn gone(&self) -> Result<()> {
         let what = format!("nothing of {} is left", self.name);
         pause::until(&what, self.patience, async || {
@@ -106,7 +106,7 @@ impl<'a> Deployment<'a> {
         .await
     }
 
-    /// Its pods now.
+    /// Returns the Deployment's current pods.
     pub async fn pods(&self) -> Result<Vec<Value>> {
         let path = format!("{}?labelSelector=app%3D{}", pods(), self.name);
         let list = get(self.client, &path).await?;
@@ -119,10 +119,11 @@ impl<'a> Deployment<'a> {
         self.retry("PATCH", &one, strategic, patch).await.map(drop)
     }
 
-    /// A write, tried again while no one answers: a server or its store may just have been killed.
+    /// Sends a write and retries while the server is unavailable, because it or its store may just
+    /// have been killed.
     ///
-    /// An answer to an earlier try may have been lost, so 404 of a DELETE and 409 of a POST are
-    /// taken for it when there was one.
+    /// The response to an earlier attempt may have been lost, so on a retry a 404 (DELETE) or 409
+    /// (POST) counts as success.
     async fn retry(&self, method: &str, path: &str, kind: &str, body: &Value) -> Result<Value> {
         let headers = [("Accept", "application/json"), ("Content-Type", kind)];
         let mut tries = 0;
@@ -155,7 +156,7 @@ fn replica_sets() -> String {
     format!("/apis/apps/v1/namespaces/{NAMESPACE}/replicasets")
 }
 
-/// The path of all pods.
+/// Returns the API path of the pod collection.
 #[must_use]
 pub fn pods() -> String {
     format!("/api/v1/namespaces/{NAMESPACE}/pods")
@@ -163,7 +164,7 @@ pub fn pods() -> String {
 
 /// Reads one path as JSON.
 ///
-/// *Errors*: no answer, or one that is no success.
+/// *Errors*: there is no response, or its status is not a success.
 pub async fn get(client: &Client, path: &str) -> Result<Value> {
     let answer = client.ask("GET", path, &[("Accept", "application/json")], Bytes::new()).await?;
     if !answer.status.is_success() {
@@ -172,7 +173,7 @@ pub async fn get(client: &Client, path: &str) -> Result<Value> {
     serde_json::from_slice(&answer.body).with_context(|| format!("GET {path}: no JSON"))
 }
 
-/// Whether a pod counts as available: ready, and not on its way out.
+/// Returns whether a pod is available: ready and not terminating.
 #[must_use]
 pub fn is_available(pod: &Value) -> bool {
     let conditions = pod["status"]["conditions"].as_array();

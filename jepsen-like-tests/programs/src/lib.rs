@@ -1,10 +1,10 @@
-//! The programs that tests drive: where they are, their processes, free ports for them, and the
-//! line that a suite of them ends with.
+//! Support for the external programs that tests run: their locations, processes and ports, and the
+//! summary line of a suite.
 //!
-//! Invariants: one place reads `ENGRAM_BIN`, `ENGRAM_PEERS` and `ENGRAM_CACHE` for all suites and
-//! tests; ports are free when they are drawn.
+//! Invariants: only this crate reads `ENGRAM_BIN`, `ENGRAM_PEERS` and `ENGRAM_CACHE` for the suites
+//! and tests; ports are free when they are allocated.
 //!
-//! Must not know: what a program is for, and how it is asked whether it is ready.
+//! Must not know: what a program is for, or how to check that it is ready.
 
 pub mod pause;
 mod ports;
@@ -19,21 +19,23 @@ use anyhow::{Context, Result, bail};
 pub use ports::{LANE_VARIABLE, free_port_with, free_ports};
 pub use process::{Process, tail, with_this_thread};
 
-/// The folder of what is fetched and built once: `ENGRAM_CACHE`, else `~/.cache/engram`.
+/// Returns the cache directory for downloaded and built programs: `ENGRAM_CACHE`, or else
+/// `~/.cache/engram`.
 ///
 /// *Errors*: neither `ENGRAM_CACHE` nor `HOME` is set.
 pub fn cache() -> Result<PathBuf> {
     cache_by(&|name| std::env::var_os(name))
 }
 
-/// The folder of the real programs: `ENGRAM_PEERS`, else the cache's.
+/// Returns the directory of the third-party programs: `ENGRAM_PEERS`, or else a directory in the
+/// cache.
 ///
 /// *Errors*: as [`cache`].
 pub fn peers() -> Result<PathBuf> {
     peers_by(&|name| std::env::var_os(name))
 }
 
-/// [`peers`] by an environment that need not be this process's.
+/// Like [`peers`], but reads the environment through `variable`.
 pub fn peers_by(variable: &dyn Fn(&str) -> Option<OsString>) -> Result<PathBuf> {
     match variable("ENGRAM_PEERS") {
         Some(peers) => Ok(peers.into()),
@@ -113,7 +115,7 @@ pub fn not_run(case: &str, reason: &str) {
 pub fn raise_file_limit() -> u64 {
     use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
     let maximum = getrlimit(Resource::Nofile).maximum;
-    // What cannot be raised is used as it is.
+    // If the limit cannot be raised, use the current limit.
     let _ = setrlimit(Resource::Nofile, Rlimit { current: maximum, maximum });
     getrlimit(Resource::Nofile).current.unwrap_or(u64::MAX)
 }
@@ -133,19 +135,19 @@ fn all_there(peers: &Path, wanted: &[&str]) -> Result<()> {
     Ok(())
 }
 
-/// The programs a run drives.
+/// The locations of the programs that a run uses.
 #[derive(Debug, Clone)]
 pub struct Programs {
     /// Engram's binary: `ENGRAM_BIN`, else `bin/engram`; absolute.
     pub engram: PathBuf,
-    /// The folder with the real programs: `ENGRAM_PEERS`, else the cache's.
+    /// The directory of the third-party programs: `ENGRAM_PEERS`, or else a directory in the cache.
     pub peers: PathBuf,
 }
 
 impl Programs {
-    /// Engram and the real etcd.
+    /// Locates Engram and etcd.
     ///
-    /// *Errors*: one is missing; the message says which command makes it.
+    /// *Errors*: either is missing; the message names the command that provides it.
     pub fn find() -> Result<Self> {
         let programs = Self::with_peers(&["etcd"])?;
         if !programs.engram.is_file() {
@@ -154,7 +156,8 @@ impl Programs {
         Ok(programs)
     }
 
-    /// These real programs; Engram, which not every run needs, is looked for when it is started.
+    /// Locates the wanted third-party programs. Engram is checked only when it is started, because
+    /// not every run needs it.
     ///
     /// *Errors*: as [`Programs::find`].
     pub fn with_peers(wanted: &[&str]) -> Result<Self> {
@@ -165,16 +168,16 @@ impl Programs {
         Ok(Self { engram: std::path::absolute(engram)?, peers })
     }
 
-    /// The path of a real program.
+    /// Returns the path of a third-party program.
     #[must_use]
     pub fn peer(&self, name: &str) -> PathBuf {
         self.peers.join(name)
     }
 }
 
-/// Ends a suite: prints its count, in the form that `make test` reads.
+/// Prints a suite's summary line, in the form that `make test` reads.
 ///
-/// *Errors*: something failed; the command that repeats it stands in the message.
+/// *Errors*: a check failed; the message includes the command that repeats the run.
 pub fn finish(suite: &str, passed: u64, failed: u64, again: &str) -> Result<()> {
     anyhow::ensure!(passed + failed > 0, "{suite} checked nothing; again: {again}");
     println!("suite {suite}: {passed} passed, {failed} failed");

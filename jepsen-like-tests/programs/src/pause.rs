@@ -1,15 +1,14 @@
-//! The one place where suites wait for time to pass: between two looks at a condition, and before
-//! a client tries a member again that did not answer.
+//! The only place where suites sleep: between polls of a condition, and before a client retries a
+//! member that did not respond.
 //!
-//! Invariant: the caller looks or tries again afterwards, until a deadline or the end of the
-//! round; nothing is concluded from the wait itself. `cargo xtask tidy` refuses a sleep anywhere
-//! else.
+//! Invariant: the caller polls or retries afterwards, until a deadline or the end of the round. No
+//! test relies on the length of a sleep. `cargo xtask tidy` rejects a sleep anywhere else.
 
 use std::time::{Duration, Instant};
 
 use anyhow::{Result, bail};
 
-/// Time between two looks at a condition.
+/// The interval between polls of a condition.
 pub const POLL: Duration = Duration::from_millis(50);
 
 /// Returns after `between_looks`.
@@ -19,14 +18,14 @@ pub async fn pause(between_looks: Duration) {
     tokio::time::sleep(between_looks).await;
 }
 
-/// The same for a thread without a runtime.
+/// Sleeps on a thread that has no async runtime.
 pub fn pause_here(between_looks: Duration) {
     std::thread::sleep(between_looks);
 }
 
-/// Looks until the condition gives a value.
+/// Polls a condition until it returns a value.
 ///
-/// *Errors*: says what was waited for, and what the last look saw, once the deadline has passed.
+/// *Errors*: the timeout passed; the message names the condition and the last observed state.
 pub async fn until<T>(
     what: &str,
     patience: Duration,

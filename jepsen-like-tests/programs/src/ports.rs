@@ -1,9 +1,9 @@
-//! Free loopback ports for the servers that tests start.
+//! Allocates free loopback ports for the servers that tests start.
 //!
-//! Invariants: no port is drawn twice by a process; none lies where Linux puts the near end of
-//! outgoing connections (from 32768 on), which could take it before its server listens; and the
-//! look at a port never listens on it, since a program that another thread starts at that moment
-//! would keep the listener for as long as it takes to start.
+//! Invariants: a process never allocates a port twice. No port is in Linux's ephemeral range (from
+//! 32768), where an outgoing connection could take it before the server listens. Probing a port
+//! never listens on it, because a program that another thread spawns at that moment would inherit
+//! the listener while it starts.
 
 use std::collections::BTreeSet;
 use std::net::{Ipv4Addr, SocketAddr};
@@ -13,19 +13,20 @@ use std::time::{SystemTime, UNIX_EPOCH};
 use anyhow::{Result, bail};
 use socket2::{Domain, Socket, Type};
 
-/// Below it are ports that programs have by default, above it those of Kubernetes' services.
+/// The first port to allocate. The range lies above common default ports and below Kubernetes'
+/// NodePort range.
 const FIRST: u16 = 10_000;
 const COUNT: u16 = 20_000;
 /// With `0` or `1` in this variable a process uses only that half of the ports, so that two suites
 /// can run at the same time.
 pub const LANE_VARIABLE: &str = "ENGRAM_TEST_LANE";
-/// Left between the halves, for the ports that are drawn together with a lower one.
+/// The gap between the two halves, for ports that are allocated at an offset from a lower port.
 const GAP: u16 = 1_000;
 
 /// Controllers that are started without `--secure-port` take this port whenever it is free.
 const CONTROLLERS_PORT: u16 = 10_257;
 
-/// What this process has drawn, and where it looks next.
+/// The ports that this process has allocated, and the next port to try.
 struct Draws {
     drawn: BTreeSet<u16>,
     next: u16,
@@ -33,7 +34,7 @@ struct Draws {
 
 static DRAWS: Mutex<Option<Draws>> = Mutex::new(None);
 
-/// Ports that no process listens on now.
+/// Allocates `count` ports that no process is listening on.
 ///
 /// *Errors*: fewer than `count` ports are free.
 pub fn free_ports(count: usize) -> Result<Vec<u16>> {
@@ -65,7 +66,8 @@ pub fn free_port_with(higher: &[u16]) -> Result<u16> {
     bail!("none of the ports from {first} on is free")
 }
 
-/// A socket that is bound with `SO_REUSEADDR` and does not listen keeps no server from the port.
+/// Returns whether a port is free. The probe binds with `SO_REUSEADDR` and does not listen, so it
+/// never blocks a server.
 fn nobody_listens_on(port: u16) -> bool {
     let bind = || {
         let socket = Socket::new(Domain::IPV4, Type::STREAM, None)?;
@@ -75,11 +77,11 @@ fn nobody_listens_on(port: u16) -> bool {
     bind().is_ok()
 }
 
-/// Where a process begins to look: two that run at once should not meet.
+/// Returns a pseudo-random starting offset, so that concurrent processes are unlikely to collide.
 fn anywhere() -> u16 {
     let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
     let mixed = u64::from(now.subsec_nanos()) ^ (u64::from(std::process::id()) << 20);
-    // Below `COUNT`, and so an u16.
+    // The remainder is below `COUNT`, so it fits a `u16`.
     u16::try_from(mixed % u64::from(COUNT)).unwrap_or_default()
 }
 

@@ -1,6 +1,6 @@
-//! A server process: started with a log of its own, looked at, signalled and ended by its own pid.
+//! A server process with its own log file, which is inspected, signalled and stopped by its PID.
 //!
-//! Invariant: a process ends with the value that owns it.
+//! Invariant: the process is killed when its handle is dropped.
 //!
 //! Must not know: when a server is ready.
 
@@ -46,30 +46,30 @@ impl Process {
         Ok(Self { name: name.to_owned(), child, log: log.to_owned() })
     }
 
-    /// Its process id.
+    /// Returns the process ID.
     #[must_use]
     pub fn pid(&self) -> u32 {
         self.child.id()
     }
 
-    /// Its name in messages.
+    /// Returns the name of the process in messages.
     #[must_use]
     pub fn name(&self) -> &str {
         &self.name
     }
 
-    /// The file of its output.
+    /// Returns the path of the log file.
     #[must_use]
     pub fn log(&self) -> &Path {
         &self.log
     }
 
-    /// Its exit status, if it has ended.
+    /// Returns the exit status, if the process has exited.
     pub fn status(&mut self) -> Result<Option<ExitStatus>> {
         Ok(self.child.try_wait()?)
     }
 
-    /// How it ended, in words, if it did.
+    /// Returns a message with the exit status and last output, if the process has exited.
     pub fn ended(&mut self) -> Option<String> {
         let status = self.child.try_wait().ok().flatten()?;
         Some(format!("{} ended with {status}; its output: {}", self.name, self.tail()))
@@ -88,7 +88,7 @@ impl Process {
         Ok(rustix::process::kill_process(pid, signal)?)
     }
 
-    /// Resident memory in bytes; 0 when it has ended.
+    /// Returns the resident memory in bytes, or 0 if the process has exited.
     #[must_use]
     pub fn resident_bytes(&self) -> u64 {
         let status = std::fs::read_to_string(format!("/proc/{}/status", self.pid()));
@@ -99,16 +99,17 @@ impl Process {
         kilobytes.unwrap_or(0) * 1024
     }
 
-    /// The last lines it wrote.
+    /// Returns the last lines of the process's log.
     #[must_use]
     pub fn tail(&self) -> String {
         tail(&self.log)
     }
 }
 
-/// Where a program that counts its own steps writes the counts (build/profile.sh).
+/// The environment variable that makes an instrumented binary write its PGO profile (see
+/// `build/profile.sh`).
 const COUNTS: &str = "LLVM_PROFILE_FILE";
-/// How long it may take to write them.
+/// How long an instrumented binary may take to write its profile on exit.
 const COUNTS_WITHIN: Duration = Duration::from_secs(10);
 
 impl Drop for Process {
@@ -119,7 +120,7 @@ impl Drop for Process {
                 pause_here(POLL);
             }
         }
-        // It may have ended by itself.
+        // The process may have exited already.
         let _ = self.child.kill();
         let _ = self.child.wait();
     }

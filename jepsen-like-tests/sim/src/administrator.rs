@@ -1,11 +1,12 @@
-//! An administrator who switches authentication on and off, and a stranger who writes all the time.
+//! A simulated administrator who enables and disables authentication, and an unauthenticated client
+//! (the stranger) that keeps writing.
 //!
-//! Every client except the stranger has a user name, which only matters while authentication is on.
-//! Names are trusted as if they came from certificates, because password salts do not depend on the
-//! seed. While authentication is on, the stranger may not write; the observers check that where
-//! entries are applied.
+//! Every other client has a user name, which matters only while authentication is enabled. Names
+//! are trusted as if they came from certificates, because password salts do not depend on the seed.
+//! While authentication is enabled, the stranger must not be able to write; the observers check
+//! this as entries are applied.
 //!
-//! Must not know: which fault is on.
+//! Must not know: which faults are active.
 
 use std::future::Future;
 use std::sync::Arc;
@@ -26,12 +27,12 @@ use crate::plan::SimPlan;
 use crate::prohibitions::STRANGERS_KEY;
 use crate::requests;
 
-/// The moment since which authentication is certainly on; set from the response that confirms it
-/// until a request to switch it off is sent. 0: it may be off. Clones share it.
+/// The moment since which authentication has definitely been enabled, or 0 if it may be disabled.
+/// It is set from the confirming response until a disable request is sent. Clones share the value.
 #[derive(Clone, Default)]
 struct OnSince(Arc<AtomicU64>);
 
-/// Begins, if the plan has authentication.
+/// Starts the administrator and the unauthenticated client, if the plan includes authentication.
 pub(crate) fn start(cluster: &Arc<SimCluster>, plan: &SimPlan) -> DeskWork<Administrator> {
     let cluster = Arc::clone(cluster);
     DeskWork::start(plan.between_switches_ms.map(|between_ms| {
@@ -45,14 +46,14 @@ pub(crate) fn start(cluster: &Arc<SimCluster>, plan: &SimPlan) -> DeskWork<Admin
     }))
 }
 
-/// Leaves authentication off. Needs a healed cluster.
+/// Stops the administrator and disables authentication. Requires a healed cluster.
 pub(crate) async fn finish(work: DeskWork<Administrator>) {
     if let Some(mut administrator) = work.end().await {
         administrator.switch_off().await;
     }
 }
 
-/// See the module's page.
+/// A simulated administrator who repeatedly enables and disables authentication.
 pub(crate) struct Administrator {
     desk: OperatorClient,
     on_since: OnSince,
@@ -90,8 +91,8 @@ impl Administrator {
     }
 }
 
-/// Writes and reads without a name. What a stranger writes, the observers judge; what it reads must
-/// be refused while authentication is certainly on.
+/// Reads and writes as an unauthenticated client. The observers check its writes, and its reads
+/// must be rejected while authentication is definitely enabled.
 async fn intrude(mut desk: OperatorClient, pause: Pause, on_since: OnSince) {
     let mut written = 0;
     while !pause.is_on() {
@@ -121,7 +122,7 @@ async fn intrude(mut desk: OperatorClient, pause: Pause, on_since: OnSince) {
 }
 
 impl OperatorClient {
-    /// Makes a user without a password, with a role of the same name that may touch every key.
+    /// Creates a user without a password, with a role of the same name that may access every key.
     async fn make_user(&mut self, name: &str) {
         let role = pb::AuthRoleAddRequest { name: name.to_owned() };
         self.until_done("add a role", |mut client| {

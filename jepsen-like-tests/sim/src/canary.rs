@@ -1,6 +1,6 @@
-//! Bugs planted on purpose: a simulation that cannot find them proves nothing.
+//! Deliberate bugs (canaries) that the simulation must find, to show that its checks work.
 //!
-//! Each sits in a part the simulation owns, so that the system under test is never altered.
+//! Each is in a simulated component, so the system under test is never modified.
 
 use std::fmt;
 use std::str::FromStr;
@@ -8,34 +8,34 @@ use std::str::FromStr;
 /// A planted bug.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Canary {
-    /// Log files say they synced and did not.
+    /// Log files report a successful sync without syncing.
     LostSync,
     /// One member's link alters a value in an entry on its way.
     AlteredEntry,
     /// One member's engine loses a row of a batch now and then.
     LostRow,
-    /// Clients read without asking whether their member is up to date.
+    /// Clients use serializable reads, which can return stale data.
     StaleRead,
     /// One member sometimes withholds the last event of a batch from its watchers.
     LostEvent,
     /// The clocks of members run too fast: leases end early.
     FastClock,
-    /// The network answers renewals out of its memory.
+    /// The network serves lease renewals from a cache instead of forwarding them.
     RememberedRenewal,
     /// A removed member is never notified of its removal.
     SilentRemoval,
-    /// One member's engine loses alarms: after a restart it knows nothing of them.
+    /// One member's engine drops alarm writes, so its alarms are lost on restart.
     LostAlarm,
     /// The sender stops waiting for a heartbeat's response once the next heartbeat is due.
     HastyHeartbeat,
     /// A clock that was stopped jumps to the current time: leases end early.
     LeapingClock,
-    /// Members treat a stranger as a known user.
+    /// Members treat an unauthenticated client as a known user.
     OpenDoor,
 }
 
 impl Canary {
-    /// Every one.
+    /// All canaries.
     pub const ALL: [Canary; 12] = [
         Canary::LostSync,
         Canary::AlteredEntry,
@@ -51,7 +51,7 @@ impl Canary {
         Canary::OpenDoor,
     ];
 
-    /// Its name on the command line.
+    /// Returns the canary's name on the command line.
     #[must_use]
     pub const fn name(self) -> &'static str {
         match self {

@@ -24,12 +24,12 @@ use crate::random::Dice;
 use crate::requests::{self, AnswerContent, ErrorClass, SimAnswer};
 use crate::world::SimWorld;
 
-/// What the clients of a run share.
+/// The state shared by the clients of a run.
 pub(crate) struct SimLoad {
     cluster: Arc<SimCluster>,
     stopped: AtomicBool,
     operations: Mutex<Vec<Operation>>,
-    /// Values whose writes were certainly refused: they must never show.
+    /// The values of writes that were definitely rejected, which must never be observed.
     refused: Mutex<Vec<String>>,
 }
 
@@ -58,10 +58,10 @@ impl SimLoad {
             };
             tokio::spawn(client.work())
         });
-        // Order: all are spawned before the first is waited for.
+        // Order: spawn all clients before waiting for the first.
         let clients: Vec<_> = clients.collect();
         for client in clients {
-            // A panic of a client has been heard as such.
+            // A client's panic has already been reported.
             drop(client.await);
         }
     }
@@ -70,12 +70,12 @@ impl SimLoad {
         self.stopped.store(true, Ordering::Relaxed);
     }
 
-    /// What was done and answered, once all clients have ended.
+    /// Returns the recorded operations. Call it after all clients have finished.
     pub(crate) fn operations(&self) -> Vec<Operation> {
         self.operations.lock().clone()
     }
 
-    /// Values that must never show.
+    /// Returns the values of rejected writes, which must never be observed.
     pub(crate) fn refused(&self) -> Vec<String> {
         self.refused.lock().clone()
     }
@@ -88,16 +88,16 @@ struct SimClient {
     plan: SimPlan,
     written: u64,
     lease: Option<i64>,
-    /// A key and what it last was: what a swap expects.
+    /// The last key that this client saw and its value, which the next compare-and-swap expects.
     last_seen: Option<(String, Option<String>)>,
 }
 
-/// What a request came to.
+/// The outcome of a request.
 enum RequestOutcome {
     Answer(SimAnswer),
-    /// It may have happened, or may yet.
+    /// The request may have taken effect, or may still do so.
     Unknown,
-    /// It certainly did not happen.
+    /// The request definitely had no effect.
     Refused,
 }
 
@@ -135,7 +135,8 @@ impl SimClient {
         format!("c{}-{}", self.number, self.written)
     }
 
-    /// Asks, as long as the process lives and the client has patience.
+    /// Sends a request, and waits until the response arrives, the process dies or the client times
+    /// out.
     async fn propose(&mut self, process: &SimProcess, request: Request) -> RequestOutcome {
         let name = name_of(&request);
         let answer = requests::send(process, request);
@@ -170,7 +171,7 @@ impl SimClient {
         process.answered(self.dice.millis(200, 9_000), answer).await
     }
 
-    /// Order: publish before reply.
+    /// Checks that a revision was published to watchers before a response reported it.
     fn check_published(&self, process: &SimProcess, revision: i64) {
         let published = process.observer.published();
         if published < revision {
@@ -233,7 +234,8 @@ impl SimClient {
     }
 
     async fn swap(&mut self, process: &SimProcess, key: String) {
-        // Without a sight of its own a client guesses, and is refused more often than not.
+        // Without an earlier observation the client guesses that the key is missing, which usually
+        // fails.
         let (key, expected) = self.last_seen.take().unwrap_or((key, None));
         let value = self.new_value();
         let invoked = self.world().moment();

@@ -21,36 +21,37 @@ pub(crate) async fn until(moment: Instant) {
     tokio::time::sleep_until(moment).await;
 }
 
-/// How the clocks of members go wrong.
+/// The faults of the members' clocks.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct ClockFaults {
-    /// They show three seconds for two that pass: a planted bug.
+    /// Whether clocks run 1.5 times too fast, which is a planted bug.
     pub(crate) run_fast: bool,
-    /// They stand still at times and go on from there, as those of a machine that is put to sleep:
-    /// to the others they jump back.
+    /// Whether clocks sometimes pause and then resume from the same reading, as on a suspended
+    /// machine.
     pub(crate) stand_still: bool,
-    /// Then they jump to the time that it is: a planted bug, since what began meanwhile ends early.
+    /// Whether a paused clock jumps to the true time on resuming. This is a planted bug, because
+    /// timers started during the pause expire early.
     pub(crate) leap: bool,
 }
 
-/// A time in which a clock stands still.
+/// A period during which a clock is paused.
 struct Standstill {
-    /// Since the process began.
+    /// The start of the pause, relative to the start of the process.
     from: Duration,
     span: Duration,
-    /// By how much it jumps in the end.
+    /// How far the clock jumps forward when the pause ends.
     jump: Duration,
 }
 
-/// The clock of one process: it begins anywhere.
+/// The clock of one process, with an arbitrary origin.
 ///
-/// Invariant: it never goes back and, unless a bug is planted, never runs faster than time.
+/// Invariant: it never goes back and, unless a bug is planted, never runs faster than virtual time.
 struct ProcessClock {
     began: Instant,
     origin: Duration,
-    /// Seconds it shows for two that pass.
+    /// The seconds that the clock advances for every two seconds of virtual time.
     shown_of_two: u32,
-    /// In their order, none within another.
+    /// The clock's pauses, in order and without overlap.
     standstills: Vec<Standstill>,
 }
 
@@ -69,7 +70,7 @@ impl Clock for ProcessClock {
     }
 }
 
-/// A clock that starts now and shows `origin`.
+/// Creates a process clock that starts at `origin`.
 pub(crate) fn of_process(origin: Duration, faults: ClockFaults, dice: &mut Dice) -> Arc<dyn Clock> {
     let shown_of_two = if faults.run_fast { 3 } else { 2 };
     let standstills = if faults.stand_still { standstills(faults.leap, dice) } else { Vec::new() };

@@ -1,7 +1,8 @@
-//! The members of a run: what outlives a process, the processes, and how they start, stop and die.
+//! The simulated members: their persistent state, and the starting, stopping and crashing of their
+//! processes.
 //!
-//! Invariants: a dead process is cut off at once from links, disks, observers and clients, although
-//! its tasks still wind up: it is a ghost. A member has one process at a time.
+//! Invariants: a dead process is immediately cut off from links, disks, observers and clients,
+//! although its tasks may still be finishing. A member has at most one process at a time.
 //!
 //! Must not know: why a process dies.
 
@@ -35,15 +36,15 @@ use crate::random::Dice;
 use crate::state::{ObservedEngines, OwnFlushes, RowLoss};
 use crate::world::SimWorld;
 
-/// Who administers the cluster, wherever authentication is on.
+/// The user that administers the cluster when authentication is enabled.
 pub(crate) const ROOT: &str = "root";
-/// Who all other clients are then.
+/// The user of all other clients when authentication is enabled.
 pub(crate) const WORKER: &str = "worker";
 
 /// A running process of a member.
 pub(crate) struct SimProcess {
     pub(crate) member: Arc<Member>,
-    /// What its client port would serve, to each kind of callers.
+    /// The client API as seen by an unauthenticated client, a worker and root, respectively.
     stranger: ClientService,
     worker: ClientService,
     root: ClientService,
@@ -51,7 +52,7 @@ pub(crate) struct SimProcess {
 }
 
 impl SimProcess {
-    /// An answer, unless the process dies before it or the patience ends.
+    /// Awaits a response. Returns `None` if the process dies or the timeout passes first.
     pub(crate) async fn answered<T>(
         &self,
         patience: Duration,
@@ -102,7 +103,7 @@ impl SimProcess {
     }
 }
 
-/// What has become of a place for a member.
+/// The state of a member slot.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum SlotUse {
     /// No member has been added for it yet.
@@ -123,7 +124,7 @@ struct MemberSlot {
     starts: AtomicU64,
 }
 
-/// See the module's page.
+/// A simulated cluster with its members, network and disks.
 pub(crate) struct SimCluster {
     pub(crate) world: Arc<SimWorld>,
     pub(crate) network: Network,
@@ -134,7 +135,7 @@ pub(crate) struct SimCluster {
 }
 
 impl Drop for SimCluster {
-    /// The network and an attached member hold each other.
+    /// Detaches all members, to break the reference cycle between them and the network.
     fn drop(&mut self) {
         (0..self.size()).for_each(|member| self.network.detach(member));
     }
@@ -144,7 +145,7 @@ impl Drop for SimCluster {
 const TOKEN: &str = "simulation";
 
 impl SimCluster {
-    /// Members that never ran, and places for those that come later.
+    /// Creates a cluster of members that have not started yet, with spare slots for later members.
     pub(crate) fn new(world: &Arc<SimWorld>, plan: &SimPlan) -> Self {
         let size = plan.members + plan.joiners;
         let founders: Vec<usize> = (0..plan.members).collect();
@@ -170,7 +171,7 @@ impl SimCluster {
         }
     }
 
-    /// How many members there are, with those that may come.
+    /// Returns the number of member slots, including spare slots.
     pub(crate) fn size(&self) -> usize {
         self.slots.len()
     }
@@ -196,7 +197,7 @@ impl SimCluster {
         (0..self.size()).find(is_spare).map(|member| (member, peer_url(member)))
     }
 
-    /// A member was added for a place; `None`: that is not known.
+    /// Records that a member was added for a slot. `None` means that the outcome is unknown.
     pub(crate) fn added(&self, member: usize, id: Option<MemberId>) {
         let slot = &self.slots[member];
         *slot.used.lock() = if id.is_some() { SlotUse::Added } else { SlotUse::Closed };
@@ -236,7 +237,8 @@ impl SimCluster {
         self.used_as(&[SlotUse::Member])
     }
 
-    /// The same, and those that were added and have not started.
+    /// Returns the started members that are not known to be removed, plus the added members that
+    /// have not started.
     pub(crate) fn members_and_added(&self) -> Vec<usize> {
         self.used_as(&[SlotUse::Member, SlotUse::Added])
     }
@@ -256,12 +258,12 @@ impl SimCluster {
         (0..self.size()).filter(|member| self.process(*member).is_some()).collect()
     }
 
-    /// The members without one.
+    /// Returns the members without a running process.
     pub(crate) fn down(&self) -> Vec<usize> {
         self.members().into_iter().filter(|member| self.process(*member).is_none()).collect()
     }
 
-    /// The member that leads, as far as it can prove it.
+    /// Returns a running member that considers itself the confirmed leader.
     pub(crate) fn leader(&self) -> Option<usize> {
         self.running().into_iter().find(|member| {
             let process = self.process(*member);
@@ -269,8 +271,8 @@ impl SimCluster {
         })
     }
 
-    /// Starts members together, each on what its disk holds. One that refuses is a finding; one
-    /// that was removed stays away.
+    /// Starts members concurrently from their disks. A failure to start is a finding. Removed
+    /// members are skipped.
     pub(crate) async fn start(self: &Arc<Self>, members: &[usize]) {
         let known = self.members();
         let members: Vec<usize> =
@@ -309,7 +311,7 @@ impl SimCluster {
         Ok(())
     }
 
-    /// Ends a process that hears of its removal, as the program does.
+    /// Stops a process once it learns of its removal, as the real binary does.
     async fn leave_when_removed(self: Arc<Self>, process: Arc<SimProcess>) {
         tokio::select! {
             biased;
@@ -368,8 +370,8 @@ impl SimCluster {
         }
     }
 
-    /// A member loses power: of what was not synced each sector stays or goes by the dice, of what
-    /// was not flushed everything goes.
+    /// Simulates a power loss. Each unsynced log sector is randomly kept or lost, and all unflushed
+    /// engine writes are lost.
     pub(crate) async fn crash(&self, member: usize, dice: &mut Dice) {
         let Some(process) = self.take(member, "crashes") else { return };
         process.observer.die();
@@ -378,11 +380,11 @@ impl SimCluster {
         let left = disk.files.lock().fork(|| dice.chance(kept_per_mille));
         *disk.files.lock() = left;
         disk.engines.crash();
-        // The ghost winds up beside the others, as long as it takes.
+        // The dead process shuts down in the background.
         tokio::spawn(async move { process.member.kill().await });
     }
 
-    /// A member ends cleanly.
+    /// Stops a member cleanly.
     pub(crate) async fn stop(&self, member: usize) {
         let Some(process) = self.process(member) else { return };
         self.world.note(format_args!("{} stops", process.observer.process));
@@ -391,7 +393,8 @@ impl SimCluster {
         process.observer.die();
     }
 
-    /// The next flush, write or log call of a member fails: it must stop by itself.
+    /// Makes an upcoming flush, write or log call of a member fail. The member must then stop by
+    /// itself.
     pub(crate) fn break_disk(&self, member: usize, dice: &mut Dice) {
         let disk = &self.disks.0[member];
         let after = dice.between(0, 20);
@@ -403,7 +406,7 @@ impl SimCluster {
         }
     }
 
-    /// Each sync of a member's log takes so long from now on.
+    /// Sets the duration of each sync of a member's log.
     pub(crate) fn slow_disk(&self, member: usize, sync_takes: Duration) {
         self.world.note(format_args!("disk of m{member} takes {sync_takes:?} for a sync"));
         self.disks.0[member].sync_takes.set(sync_takes);
@@ -437,7 +440,7 @@ fn peer_url(member: usize) -> String {
     format!("http://m{member}:2380")
 }
 
-/// What a member's flags would say, with `others` and itself for the initial cluster.
+/// Builds a member's configuration from flags, with itself and `others` as the initial cluster.
 fn config(member: usize, others: &[usize], state: &str, plan: &SimPlan) -> ServerConfig {
     let everybody: BTreeSet<usize> = others.iter().copied().chain([member]).collect();
     let everybody: Vec<_> = everybody.iter().map(|n| format!("m{n}={}", peer_url(*n))).collect();

@@ -7,7 +7,7 @@ use std::sync::Arc;
 
 use raft::log::{LogFile, LogFiles, MemoryLogFiles};
 
-/// The files as a process should see them.
+/// Returns the log files for a process, with syncs disabled if `lies` is set.
 pub(crate) fn seen(files: MemoryLogFiles, lies: bool) -> Arc<dyn LogFiles> {
     if lies { Arc::new(LyingDisk(files)) } else { Arc::new(files) }
 }

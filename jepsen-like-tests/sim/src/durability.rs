@@ -1,7 +1,7 @@
-//! The disks of all members, and what a power cut in this moment would leave on them.
+//! The disks of all members, and checks of the data that would survive a power loss.
 //!
-//! Invariants checked: an entry that a member applies would survive on a majority; a vote that a
-//! member gives would survive on that member.
+//! Invariants checked: an entry that a member applies would survive on a majority, and a vote that
+//! a member grants would survive on that member.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -11,27 +11,27 @@ use raft::log::{MemoryLogFiles, RecordKind, SyncTime, inspect_files, voted_term}
 use store::LogId;
 use store::engine::MemoryEngines;
 
-/// What outlives a member's processes.
+/// The storage of a member, which outlives its processes.
 #[derive(Default)]
 pub(crate) struct DurableDisk {
-    /// The log directory; a crash puts another in its place, so that ghosts write nowhere.
+    /// The log directory. A crash replaces it, so that writes from the dead process have no effect.
     pub(crate) files: Mutex<MemoryLogFiles>,
     /// The generations of the state.
     pub(crate) engines: MemoryEngines,
     /// How long a sync of the log takes now.
     pub(crate) sync_takes: SyncTime,
-    /// How long it takes while the disk is well.
+    /// The duration of a log sync while the disk is healthy.
     pub(crate) sync_usually_takes: Mutex<Duration>,
 }
 
 impl DurableDisk {
-    /// The disk is well, and has this speed.
+    /// Sets the normal and the current duration of a sync.
     pub(crate) fn set_usual(&self, sync_takes: Duration) {
         *self.sync_usually_takes.lock() = sync_takes;
         self.sync_takes.set(sync_takes);
     }
 
-    /// The disk has its usual speed again.
+    /// Restores the disk's normal speed.
     pub(crate) fn recover(&self) {
         self.sync_takes.set(*self.sync_usually_takes.lock());
     }
@@ -45,11 +45,12 @@ impl Disks {
         Self((0..members).map(|_| DurableDisk::default()).collect())
     }
 
-    /// Whether the entry would survive on a majority if all members lost power now, each unsynced
-    /// sector with them.
+    /// Checks that the entry would survive on a majority if all members lost power, and all
+    /// unsynced sectors, now.
     ///
-    /// `voters`: as many as the member knows that applied the entry. One less may have decided:
-    /// a voter may have been added since, or one that is gone may still be known.
+    /// `voters` is the number of voters known to the member that applied the entry. The quorum may
+    /// have been based on one fewer, because a voter may have been added since or a removed voter
+    /// may still be counted.
     pub(crate) fn check(&self, log_id: LogId, voters: usize) -> Result<(), String> {
         let mut holders = 0;
         for (member, disk) in self.0.iter().enumerate() {
@@ -78,7 +79,7 @@ impl Disks {
 }
 
 fn holds(files: &MemoryLogFiles, log_id: LogId) -> Result<bool, String> {
-    // The log counts from 0, everyone outside it from 1.
+    // Log files number their entries from 0, while `LogId` starts at 1.
     let index = log_id.index - 1;
     let mut terms = BTreeMap::new();
     let report = inspect_files(files, |record| {

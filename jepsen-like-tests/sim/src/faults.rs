@@ -1,7 +1,7 @@
-//! What goes wrong in a run, and when.
+//! Injects faults during a run.
 //!
-//! Invariants: faults overlap; each ends by itself or at the latest in [`Nemesis::heal`]; a member
-//! that stops although nothing was done to it is a finding.
+//! Invariants: faults may overlap, and each ends by itself or at the latest in [`Nemesis::heal`]. A
+//! member that stops without an injected cause is a finding.
 //!
 //! Must not know: what clients do.
 
@@ -17,12 +17,12 @@ use crate::network::LinkConditions;
 use crate::plan::{Fault, SimPlan};
 use crate::random::Dice;
 
-/// Who makes the faults.
+/// The fault injector.
 pub(crate) struct Nemesis {
     cluster: Arc<SimCluster>,
     plan: SimPlan,
     dice: Dice,
-    /// Members on their way back, and links on theirs.
+    /// The tasks that restart members and restore links after a delay.
     under_way: Vec<JoinHandle<()>>,
 }
 
@@ -35,7 +35,7 @@ impl Nemesis {
         Self { cluster: Arc::clone(cluster), plan: plan.clone(), dice, under_way: Vec::new() }
     }
 
-    /// Makes faults until the time is over.
+    /// Injects faults until the chaos period ends.
     pub(crate) async fn rage(&mut self) {
         self.cluster.network.set_weather(self.plan.weather);
         let end = Instant::now() + self.plan.chaos;
@@ -50,11 +50,11 @@ impl Nemesis {
         }
     }
 
-    /// Ends all faults: quiet links, and every member runs.
+    /// Ends all faults, restores the links and restarts every member that is down.
     pub(crate) async fn heal(&mut self) {
         self.cluster.world.note(format_args!("healing"));
         for back in self.under_way.drain(..) {
-            // A panic on the way back has been heard as such.
+            // A panic in a recovery task has already been reported.
             drop(back.await);
         }
         self.cluster.network.set_weather(LinkConditions::CALM);

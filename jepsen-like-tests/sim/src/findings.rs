@@ -1,6 +1,6 @@
-//! What was found wrong in a run.
+//! The violations found during a run.
 //!
-//! Invariant: a finding is never taken back; the first one rings the bell that ends the run.
+//! Invariant: a finding is never removed, and the first finding ends the run.
 
 use std::fmt;
 use std::sync::Arc;
@@ -8,7 +8,7 @@ use std::sync::Arc;
 use parking_lot::Mutex;
 use tokio::sync::Notify;
 
-/// Findings kept; what follows the first is mostly its consequence.
+/// The maximum number of findings to keep. Later findings are mostly consequences of the first.
 const KEPT_MAX: usize = 20;
 
 /// The findings of a run. Clones share them.
@@ -19,7 +19,7 @@ pub(crate) struct Findings {
 }
 
 impl Findings {
-    /// Adds one.
+    /// Records a finding.
     pub(crate) fn add(&self, what: fmt::Arguments<'_>) {
         let mut found = self.found.lock();
         if found.len() < KEPT_MAX {
@@ -29,19 +29,19 @@ impl Findings {
         self.bell.notify_one();
     }
 
-    /// Whether there is one.
+    /// Returns whether there are any findings.
     pub(crate) fn is_any(&self) -> bool {
         !self.found.lock().is_empty()
     }
 
-    /// Ends when there is one.
+    /// Waits until there is a finding.
     pub(crate) async fn any(&self) {
         while !self.is_any() {
             self.bell.notified().await;
         }
     }
 
-    /// All of them, in order.
+    /// Returns all findings, in order.
     pub(crate) fn all(&self) -> Vec<String> {
         self.found.lock().clone()
     }

@@ -48,7 +48,7 @@ impl Holders {
         Self { stopped, tasks }
     }
 
-    /// No holder takes or renews a lease after this.
+    /// Stops the holders, so that no more leases are granted or renewed.
     pub(crate) async fn stop(self) {
         self.stopped.store(true, Ordering::Relaxed);
         for task in self.tasks {
@@ -103,7 +103,7 @@ impl Holder {
         }
     }
 
-    /// A member that runs, sooner or later.
+    /// Waits for a randomly chosen running member.
     async fn member(&mut self) -> Arc<SimProcess> {
         loop {
             let member = self.dice.below(self.cluster.size());
@@ -159,7 +159,7 @@ impl Holder {
         self.say(&process, format_args!("revoke {}: {}", held.id, text(&answer)));
     }
 
-    /// Renews over one stream as long as that holds and the holder wants to.
+    /// Renews the lease over one stream, until the stream fails or the holder decides to stop.
     async fn renew(&mut self, held: HeldLease) -> After {
         let process = self.member().await;
         let (sender, requests) = mpsc::unbounded_channel();
@@ -174,7 +174,7 @@ impl Holder {
         };
         let mut answers = answers.into_inner();
         while self.goes_on() {
-            // Mostly in time; now and then so late that the lease may have ended.
+            // Renew mostly in time, but sometimes so late that the lease may have expired.
             let part = *self.dice.pick(&[10, 30, 50, 90, 99, 110]);
             let wait = held.ttl * part / 100;
             clock::pass(wait).await;
@@ -206,7 +206,8 @@ impl Holder {
         After::LetGo
     }
 
-    /// Asks how long the lease still lives, which is never longer than it was granted for.
+    /// Queries the lease's remaining TTL, and checks that it does not exceed the granted TTL plus a
+    /// new leader's extension.
     async fn ask_for_the_rest(&mut self, held: HeldLease) {
         let process = self.member().await;
         let request = LeaseTimeToLiveRequest { id: held.id, keys: true };

@@ -1,11 +1,11 @@
-//! What is known of every lease: how long it was promised, and when it ended.
+//! Tracks every lease: how long it was promised to live, and when it ended.
 //!
-//! Invariants checked: a lease never ends before the time that its grant or its last acknowledged
-//! renewal promised, unless a client asked to end it; no response reports an ended lease as
-//! renewed, or a live one as gone; the keys of a lease are all deleted in one revision, which
-//! changes nothing else.
+//! Invariants checked: a lease never ends before the time that its grant or last acknowledged
+//! renewal promised, unless a client revoked it. No response reports an ended lease as renewed, or
+//! a live lease as gone. The keys of a lease are all deleted in one revision, which changes nothing
+//! else.
 //!
-//! Must not know: members, links, who holds a lease.
+//! Must not know: members, links, or who holds a lease.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -16,12 +16,12 @@ use proto::mvccpb::KeyValue;
 use store::{EventKind, LeaseId, RevisionEvents};
 use tokio::time::Instant;
 
-/// See the module's page.
+/// The record of all leases in a run, used to check the lease invariants.
 #[derive(Default)]
 pub(crate) struct LeaseBook {
-    /// The newest position whose state was looked at.
+    /// The highest log index whose state was checked.
     index: u64,
-    /// The newest revision that was followed.
+    /// The highest revision that was processed.
     revision: i64,
     leases: BTreeMap<i64, LeaseNote>,
     /// Which lease holds a key now.
@@ -30,19 +30,19 @@ pub(crate) struct LeaseBook {
 
 struct LeaseNote {
     ttl: Duration,
-    /// It must not end before this.
+    /// The earliest time at which the lease may expire.
     promised: Instant,
-    /// It was in the state.
+    /// Whether the lease has appeared in a member's state.
     seen: bool,
     ended: Option<Instant>,
-    /// A client asked to end it.
+    /// Whether a client requested to revoke the lease.
     end_asked: bool,
-    /// The revisions that took keys from it, and whether they did nothing else.
+    /// The revisions that removed keys from the lease, and whether each changed nothing else.
     freed: BTreeMap<i64, bool>,
 }
 
 impl LeaseBook {
-    /// A lease of this id, which no lease had before, is asked for.
+    /// Records a grant request for a new, unique lease ID.
     pub(crate) fn asked(&mut self, id: i64, ttl: Duration) {
         let promised = Instant::now() + ttl;
         let (seen, ended, end_asked, freed) = (false, None, false, BTreeMap::new());
@@ -56,7 +56,7 @@ impl LeaseBook {
         }
     }
 
-    /// A renewal that was sent at `sent` was acknowledged with this time.
+    /// Records and checks a renewal that was sent at `sent` and acknowledged with `ttl`.
     pub(crate) fn renewed(&mut self, id: i64, sent: Instant, ttl: Duration) -> Result<(), String> {
         let Some(noted) = self.leases.get_mut(&id) else { return Ok(()) };
         if ttl != noted.ttl {
@@ -162,7 +162,7 @@ impl LeaseBook {
         (seen.count(), expired.count())
     }
 
-    /// A lease that is still alive although no client renews it any more.
+    /// Returns a lease that is still alive, if any. Call it once no client renews leases.
     pub(crate) fn living(&self) -> Option<i64> {
         let living = |noted: &LeaseNote| noted.seen && noted.ended.is_none();
         self.leases.iter().find(|(_, noted)| living(noted)).map(|(id, _)| *id)

@@ -1,9 +1,9 @@
-//! The one history that all members must agree on, as the first member to reach each point saw it.
+//! The single history that all members must agree on, recorded from the first member to reach each
+//! point.
 //!
-//! Invariants: a position has one digest, whichever member applied it and however often; a revision
-//! has one set of changes; revisions follow one another without a gap; a term has one leader. What
-//! is written down is never changed: a committed entry that a crash took back shows as a
-//! contradiction.
+//! Invariants: a log position has one digest, a revision has one set of changes, revisions have no
+//! gaps, and a term has one leader. Records never change, so a committed entry that a crash loses
+//! shows up as a contradiction.
 //!
 //! Must not know: anything about members except what they report.
 
@@ -14,15 +14,15 @@ use prost::Message as _;
 use proto::mvccpb::KeyValue;
 use store::{Digest, EventKind, LogId, RevisionEvents};
 
-/// What one revision changed.
+/// The changes of one revision.
 #[derive(Clone, Debug, PartialEq)]
 pub(crate) struct RevisionChanges {
     pub(crate) changes: Vec<StoreChange>,
-    /// The encoded key-values, which must be alike to the byte.
+    /// The encoded key-values, which must be byte-identical on all members.
     encoded: Vec<bytes::Bytes>,
 }
 
-/// See the module's page.
+/// The agreed history of entries, revisions and leaders.
 #[derive(Default)]
 pub(crate) struct Ledger {
     entries: BTreeMap<u64, (LogId, Digest)>,
@@ -34,7 +34,7 @@ pub(crate) struct Ledger {
 const FIRST_REVISION: i64 = 2;
 
 impl Ledger {
-    /// An entry was applied; true when it is the first time.
+    /// Records or checks an applied entry. Returns true if the entry is new.
     pub(crate) fn applied(&mut self, log_id: LogId, digest: Digest) -> Result<bool, String> {
         match self.entries.get(&log_id.index) {
             None => {
@@ -48,7 +48,7 @@ impl Ledger {
         }
     }
 
-    /// A revision was published.
+    /// Records a published revision, or checks it against the earlier record.
     pub(crate) fn published(&mut self, events: &RevisionEvents) -> Result<(), String> {
         let revision = events.revision.0;
         let written = written(events)?;
@@ -66,7 +66,7 @@ impl Ledger {
         }
     }
 
-    /// A member speaks as the leader of a term.
+    /// Records or checks the leader of a term. Returns true if the term is new.
     pub(crate) fn leads(&mut self, term: u64, leader: u64) -> Result<bool, String> {
         match self.leaders.insert(term, leader) {
             None => Ok(true),
@@ -90,7 +90,7 @@ impl Ledger {
         self.leaders.len()
     }
 
-    /// What a revision changed.
+    /// Returns the changes of a revision.
     pub(crate) fn at(&self, revision: i64) -> Option<&RevisionChanges> {
         self.revisions.get(&revision)
     }

@@ -1,32 +1,33 @@
-//! Breaks a whole cluster from inside one seeded process.
+//! A deterministic simulation that runs a whole cluster under faults in one seeded process.
 //!
-//! Three members, each the whole `server::Member` with its services, run as tasks of one paused,
-//! single-threaded runtime; clients call the services in process. What members touch outside
-//! themselves is simulated: links that delay, lose, repeat and part; log files that forget what was
-//! not synced; engines that forget what was not flushed; clocks that move only when all tasks wait.
+//! Three members, each a complete `server::Member` with its services, run as tasks of one paused,
+//! single-threaded runtime, and clients call the services in process. The environment of the
+//! members is simulated: links delay, drop, duplicate and partition messages; log files lose
+//! unsynced data; engines lose unflushed data; and clocks advance only when all tasks wait.
 //!
-//! Not in it: sockets, TLS, passwords (whose salts no seed decides).
+//! Not covered: sockets, TLS, and passwords, whose salts do not depend on the seed.
 //!
 //! ```text
-//!  clients  ──► KV ────┐            ┌─ links (network, wire): seeded weather, cuts
+//!  clients  ──► KV ────┐            ┌─ links (network, wire): seeded delays, losses, cuts
 //!  holders  ──► Lease ─┤  member x3 ├─ log files (disk): a crash loses unsynced sectors
-//!  watchers ──► Watch ─┤            ├─ engines (state): a crash loses what is not flushed
+//!  watchers ──► Watch ─┤            ├─ engines (state): a crash loses unflushed writes
 //!  operator ► Cluster ─┤
 //!  alarms ─► Alarm ────┤
 //!  admin. ─► Auth ─────┤
 //!  nemesis ─ crash, cut┘     │      └─ clocks, disks that are slow or fail
-//!                            └──► observers ──► ledger, lease book: what all must agree on
+//!                            └──► observers ──► ledger, lease book: the agreed history
 //! ```
 //!
-//! Invariants
-//! - A run is a function of its seed: every event goes into a [`Trace`], and two runs of a seed
-//!   have the same one.
-//! - Checks are made at every event, not only at the end; the first thing that is wrong ends the
-//!   run.
-//! - What the simulation claims to find, it is shown to find: [`Canary`] plants bugs in its own
-//!   parts, and the files below `planted/` those in a copy of the product's source.
+//! Invariants:
+//! - A run is determined by its seed: every event goes into a [`Trace`], and two runs of a seed
+//!   have the same trace.
+//! - Checks run at every event, not only at the end, and the first violation ends the run.
+//! - The checks are shown to work: [`Canary`] plants bugs in the simulated components, and the
+//!   files under `planted/` plant bugs in a copy of the product's source.
 //!
-//! It must not know how the parts work, only what they promise; nor sockets, threads, real time.
+//!
+//! Must not know: how the components work, only their guarantees; nor sockets, threads or real
+//! time.
 
 mod administrator;
 mod canary;

@@ -1,6 +1,7 @@
-//! The command line of the simulation: runs seeds, says which failed, and how to repeat them.
+//! The command line of the simulation: runs seeds, and reports the failing seeds and how to repeat
+//! them.
 //!
-//! It knows threads and the terminal; what a run is, is the library's.
+//! This file handles only threads and terminal output; the library implements the runs.
 #![expect(clippy::print_stdout, reason = "a program for terminals: what it says, it prints")]
 
 use std::process::ExitCode;
@@ -10,40 +11,40 @@ use std::sync::mpsc;
 use clap::Parser;
 use engram_sim::{Canary, RunOutcome, Settings, run};
 
-/// Breaks a whole cluster from inside one seeded process.
+/// Simulates a cluster under faults in a single deterministic process.
 #[derive(Debug, Parser)]
 #[command(name = "engram-sim", version)]
 struct SimArguments {
-    /// The first seed; with it and without --seeds, only this one is run.
+    /// The first seed. Without --seeds, only this seed is run.
     #[arg(long)]
     seed: Option<u64>,
     /// How many seeds to run, one after the other from the first.
     #[arg(long)]
     seeds: Option<u64>,
-    /// Print everything that happened.
+    /// Print the full trace of each run.
     #[arg(long)]
     trace: bool,
-    /// Run the first so many seeds (without a number: all) twice, and compare what happened.
+    /// Run the first N seeds twice (all if N is omitted), and check that the traces match.
     #[arg(long, num_args = 0..=1, default_value_t = 0, default_missing_value = ALL)]
     twice: u64,
-    /// Say something about each seed, not only about those that fail.
+    /// Print a summary for every seed, not only for failing seeds.
     #[arg(long)]
     verbose: bool,
     /// Plant a bug: the run should fail.
     #[arg(long)]
     canary: Option<Canary>,
-    /// Begin no more seeds once one has failed.
+    /// Stop starting new seeds after the first failure.
     #[arg(long)]
     until_found: bool,
-    /// Seeds run at the same time.
+    /// The number of seeds to run in parallel.
     #[arg(long, default_value_t = 2)]
     threads: usize,
 }
 
-/// More seeds than there are.
+/// The value of `--twice` that selects all seeds (`u64::MAX`).
 const ALL: &str = "18446744073709551615";
 
-/// Seeds of a run without arguments.
+/// The default number of seeds.
 const SEEDS: u64 = 50;
 
 impl SimArguments {

@@ -1,11 +1,11 @@
-//! The network of a run: the transport seam, with links that delay, lose, repeat and part.
+//! The simulated peer transport, with links that delay, drop, duplicate and partition messages.
 //!
-//! Invariants: what is said between two members goes through here and nowhere else; a call to or
-//! from a process that died has no effect and no answer; what protocols over TCP never do is not
-//! done (a proposal is not repeated, a stream is not reordered).
-//! Checked: one leader per term, by what is said in its name.
+//! Invariants: all traffic between members passes through here. A call to or from a dead process
+//! has no effect and no response. Faults that TCP rules out are not injected: a proposal is not
+//! duplicated, and a stream is not reordered. The network also checks from replication messages
+//! that each term has one leader.
 //!
-//! Must not know: what calls mean, beyond whose office a replication is made in.
+//! Must not know: the meaning of calls, except which leader sends a replication request.
 
 mod wire;
 
@@ -34,17 +34,17 @@ use crate::world::SimWorld;
 /// How long the real transport tries to connect.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// How links behave. *Units*: milliseconds, which is how fine virtual time is, and times in a
-/// thousand.
+/// The behaviour of links. *Units*: times in milliseconds, the resolution of virtual time, and
+/// probabilities per thousand.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct LinkConditions {
     /// Shortest and longest time a message takes.
     pub(crate) latency_ms: (u64, u64),
-    /// A message or its answer is lost.
+    /// The probability that a message or its response is lost.
     pub(crate) lost: u32,
-    /// A message that may be repeated comes twice.
+    /// The probability that a repeatable message is delivered twice.
     pub(crate) repeated: u32,
-    /// A stream's connection breaks at a message.
+    /// The probability that a stream's connection is reset at a message.
     pub(crate) reset: u32,
 }
 
@@ -63,7 +63,7 @@ pub(crate) struct Network {
 pub(crate) struct SharedNetwork {
     pub(crate) world: Arc<SimWorld>,
     state: Mutex<NetworkState>,
-    /// Rung when links are cut or mended, and when processes come and go.
+    /// Notified when links are cut or restored, and when processes start or stop.
     changed: Notify,
     numbers: AtomicU64,
 }
@@ -73,15 +73,15 @@ struct NetworkState {
     urls: Vec<String>,
     /// The running processes, by member.
     processes: Vec<Option<ListeningProcess>>,
-    /// What the first says does not reach the second.
+    /// The (sender, receiver) pairs whose messages are dropped.
     cut: BTreeSet<(usize, usize)>,
-    /// The first cannot call the second, but responds to its calls.
+    /// The (caller, callee) pairs whose calls are blocked. Calls in the other direction still work.
     blocked: BTreeSet<(usize, usize)>,
     weather: LinkConditions,
-    /// The least time of a message between two members; what weather adds comes on top.
+    /// The base latency between two members, to which the link conditions add a random delay.
     distances: BTreeMap<(usize, usize), Duration>,
     dice: Dice,
-    /// The newest answer to a renewal, by lease; kept only where that bug is planted.
+    /// The latest renewal response for each lease, kept only for the `RememberedRenewal` canary.
     renewals: BTreeMap<i64, peer::AskLeaderResponse>,
     /// The member whose next put is altered on its way.
     corrupted_next: Option<usize>,
@@ -94,13 +94,13 @@ pub(crate) struct ListeningProcess {
     pub(crate) observer: Arc<Observer>,
 }
 
-/// What becomes of one message.
+/// The randomly chosen delay and faults for one message.
 pub(crate) struct MessageOutcome {
     pub(crate) latency: Duration,
     pub(crate) is_lost: bool,
     pub(crate) is_repeated: bool,
     pub(crate) is_reset: bool,
-    /// How long until a silent connection is given up.
+    /// How long the caller waits on a silent connection before giving up.
     pub(crate) patience: Duration,
 }
 
@@ -137,12 +137,12 @@ impl Network {
         self.change(|state| state.processes[observer.process.member] = Some(listening));
     }
 
-    /// Takes a member off.
+    /// Disconnects a member's process from the network.
     pub(crate) fn detach(&self, member: usize) {
         self.change(|state| state.processes[member] = None);
     }
 
-    /// Cuts or mends what `from` says to `to`.
+    /// Cuts or restores the link from `from` to `to`.
     pub(crate) fn set_cut(&self, from: usize, to: usize, is_cut: bool) {
         self.shared
             .world
@@ -162,7 +162,7 @@ impl Network {
         });
     }
 
-    /// Mends every link.
+    /// Restores every link.
     pub(crate) fn mend_all(&self) {
         self.shared.world.note(format_args!("all links mended"));
         self.change(|state| {
@@ -171,11 +171,11 @@ impl Network {
         });
     }
 
-    /// Moves members apart, as far as this each way at most.
+    /// Assigns each pair of members a one-way base latency of at most `most_ms`.
     pub(crate) fn set_distances(&self, most_ms: u64, dice: &mut Dice) {
         let size = self.shared.state.lock().urls.len();
         let pairs = (0..size).flat_map(|one| (0..one).map(move |other| (other, one)));
-        // Most are as far apart as can be: a near pair decides without the others.
+        // Most pairs get the maximum, because a close pair would form a quorum without the others.
         let near =
             |dice: &mut Dice| if dice.chance(300) { dice.between(0, most_ms) } else { most_ms };
         let distances: BTreeMap<_, _> =
@@ -202,7 +202,7 @@ impl Network {
 }
 
 impl SharedNetwork {
-    /// Draws what becomes of the next message between two members.
+    /// Randomly chooses the delay and faults for the next message between two members.
     pub(crate) fn fate(&self, from: usize, to: usize) -> MessageOutcome {
         let mut state = self.state.lock();
         let pair = (from.min(to), from.max(to));
@@ -232,14 +232,14 @@ impl SharedNetwork {
         self.state.lock().processes[member].clone()
     }
 
-    /// The member under an address.
+    /// Returns the member that has this address.
     fn member(&self, address: &PeerAddress) -> usize {
         let state = self.state.lock();
         let found = state.urls.iter().position(|url| address.peer_urls.contains(url));
         found.expect("members know only each other's addresses")
     }
 
-    /// Ends when `holds` does not hold any more.
+    /// Waits until `holds` returns false.
     pub(crate) async fn while_so(&self, mut holds: impl FnMut() -> bool) {
         loop {
             let changed = self.changed.notified();
@@ -263,7 +263,7 @@ impl SharedNetwork {
         self.world.note(format_args!("n{number} m{from}>m{to} {name} {hash:016x}"));
     }
 
-    /// The remembered answer to a renewal, where that bug is planted.
+    /// Returns the cached response to a renewal, if the `RememberedRenewal` canary is planted.
     pub(crate) fn remembered(
         &self,
         request: &peer::AskLeaderRequest,
@@ -275,7 +275,7 @@ impl SharedNetwork {
         self.state.lock().renewals.get(&renewal.id).cloned()
     }
 
-    /// Remembers the answer to a renewal, where that bug is planted.
+    /// Caches the response to a renewal, if the `RememberedRenewal` canary is planted.
     pub(crate) fn remember(&self, answer: &peer::AskLeaderResponse) {
         if self.world.plants(Canary::RememberedRenewal)
             && let Some(Answered::LeaseKeepAlive(renewal)) = &answer.response
@@ -284,7 +284,8 @@ impl SharedNetwork {
         }
     }
 
-    /// Looks at a replication before it is delivered; alters it when that bug is planted.
+    /// Checks the leader of a replication request before delivery, and corrupts its entries if a
+    /// canary or fault requires it.
     pub(crate) fn inspect(&self, to: usize, request: &mut peer::AppendRequest) {
         if let Some(vote) = request.vote.as_ref().filter(|vote| vote.committed) {
             let noted = self.world.ledger.lock().leads(vote.term, vote.voted_for);
@@ -305,7 +306,7 @@ impl SharedNetwork {
     }
 }
 
-/// Changes the value of the first command, if that is a put; whether it is one.
+/// Changes the value of the entry's first command if that is a put, and returns whether it did.
 fn alter(entry: &mut proto::log::Entry) -> bool {
     if let Some(proto::log::entry::Payload::Batch(batch)) = &mut entry.payload
         && let Ok(mut decoded) = proto::log::Batch::decode(batch.clone())
@@ -332,14 +333,14 @@ impl Transport for SimTransport {
     }
 }
 
-/// A call with one request and one answer, as it is made at the receiver.
+/// A unary call, as it runs on the receiving process.
 type UnaryCall<T> = Arc<dyn Fn(ListeningProcess) -> LinkFuture<T> + Send + Sync>;
 type LinkFuture<T> = BoxFuture<'static, Result<T, PeerError>>;
 
 impl Link {
-    /// Carries a request there and its answer back.
+    /// Delivers a request and returns its response.
     ///
-    /// A call that was delivered is handled to its end, whether or not the caller still waits.
+    /// A delivered call runs to completion, even if the caller stops waiting.
     pub(crate) async fn call<T: Message + 'static>(
         &self,
         name: &'static str,

@@ -27,7 +27,7 @@ use crate::prohibitions::Prohibitions;
 use crate::random::Dice;
 use crate::world::SimWorld;
 
-/// One batch in so many is looked for on the disks of a quorum.
+/// The share of entries, per thousand, that are checked for durability on a quorum of disks.
 const DURABILITY_SAMPLE_PER_MILLE: u32 = 60;
 
 /// The observer of one process of one member.
@@ -38,11 +38,12 @@ pub(crate) struct Observer {
     pub(crate) process: ProcessName,
     died: channel::Sender<bool>,
     reader: OnceLock<Reader>,
-    /// Weak: the member's applying holds this observer.
+    /// A weak reference, because the member's apply path holds this observer.
     member: OnceLock<Weak<Member>>,
     /// The revision up to which events were published.
     published: AtomicI64,
-    /// Its state is altered on purpose: it contradicts the others.
+    /// Whether the member's state was corrupted on purpose, so that it contradicts the other
+    /// members.
     is_corrupt: AtomicBool,
     seen: Mutex<ObservedProgress>,
     dice: Mutex<Dice>,
@@ -65,9 +66,9 @@ impl fmt::Display for ProcessName {
 struct ObservedProgress {
     applied: Option<u64>,
     revision: Option<i64>,
-    /// An install lets the applied index jump.
+    /// Whether a snapshot was installed, which allows the applied index to jump.
     jumped: bool,
-    /// What the state forbade when it was last looked at.
+    /// The operations that the state prohibited at the last check.
     forbidden: Prohibitions,
 }
 
@@ -91,7 +92,7 @@ impl Observer {
         })
     }
 
-    /// The member has started: from here on its state is looked at.
+    /// Starts observing the state of a member that has started.
     pub(crate) fn open(&self, member: &Arc<Member>) {
         let reader = member.reader();
         self.member.get_or_init(|| Arc::downgrade(member));
@@ -106,7 +107,7 @@ impl Observer {
         Arc::new(ObservingPublisher { observer: self, inner })
     }
 
-    /// The process is gone.
+    /// Marks the process as dead.
     pub(crate) fn die(&self) {
         self.died.send_replace(true);
     }
@@ -115,18 +116,19 @@ impl Observer {
         *self.died.borrow()
     }
 
-    /// Ends when the process dies.
+    /// Waits until the process dies.
     pub(crate) async fn died(&self) {
         let mut died = self.died.subscribe();
         drop(died.wait_for(|died| *died).await);
     }
 
-    /// From here on the state of the member contradicts the others'.
+    /// Marks the member's state as deliberately corrupt, so that it is exempt from checks.
     pub(crate) fn expect_corruption(&self) {
         self.is_corrupt.store(true, Ordering::Relaxed);
     }
 
-    /// Whether nothing that the process says is held against the others.
+    /// Returns whether the process is exempt from checks, because it is dead or deliberately
+    /// corrupt.
     pub(crate) fn is_disregarded(&self) -> bool {
         self.is_dead() || self.is_corrupt.load(Ordering::Relaxed)
     }
@@ -139,7 +141,7 @@ impl Observer {
         }
     }
 
-    /// Looks at the answer to a candidate: a vote that is given is on the disk.
+    /// Checks a vote response: a granted vote must already be durable.
     pub(crate) fn look_at_vote(&self, answer: &VoteResponse) {
         let vote = answer.vote.as_ref().filter(|_| answer.vote_granted && !self.is_dead());
         if let Some(vote) = vote {
@@ -152,7 +154,8 @@ impl Observer {
         self.published.load(Ordering::Relaxed)
     }
 
-    /// The engine is about to write: what was applied before shows in the state.
+    /// Checks the member's applied state against the ledger. Called before each engine write, when
+    /// the previous entry is visible.
     pub(crate) fn look(&self) {
         let Some(reader) = self.reader.get().filter(|_| !self.is_disregarded()) else { return };
         let (log_id, digest) = reader.digest_at_applied();
@@ -208,7 +211,8 @@ impl Observer {
         self.world.found(format_args!("{}: {what}", self.process));
     }
 
-    /// Compares revisions with the ledger, and with those before.
+    /// Checks revisions against the ledger, and that they follow the previous revision without a
+    /// gap.
     fn compare(&self, events: &[RevisionEvents]) {
         for revision in events {
             let noted = self.world.ledger.lock().published(revision);

@@ -1,10 +1,11 @@
-//! An operator who adds, removes and replaces members while everything else goes wrong.
+//! A simulated operator that adds, removes and replaces members while faults are injected.
 //!
-//! Invariants: changes are requested over the Cluster service of any member, as etcdctl does; a
-//! slot is used once, so that no member returns under an old address; in the end a learner that was
-//! added is promoted, and a member that was added without a response is removed.
+//! Invariants: changes are requested through the Cluster service of any member, as etcdctl does.
+//! Each member slot is used once, so no member comes back under an old address. At the end of a
+//! run, every added learner is promoted, and every member whose add request got no response is
+//! removed.
 //!
-//! Must not know: which fault is on.
+//! Must not know: which faults are active.
 
 use std::sync::Arc;
 
@@ -19,7 +20,7 @@ use crate::cluster::SimCluster;
 use crate::operator_client::{AGAIN, DeskWork, OperatorClient, Pause};
 use crate::plan::SimPlan;
 
-/// Begins, if the plan has changes of the members.
+/// Starts the operator if the plan includes membership changes.
 pub(crate) fn start(cluster: &Arc<SimCluster>, plan: &SimPlan) -> DeskWork<MemberChanges> {
     let changes = MemberChanges {
         desk: OperatorClient::new(cluster, "operator"),
@@ -31,8 +32,8 @@ pub(crate) fn start(cluster: &Arc<SimCluster>, plan: &SimPlan) -> DeskWork<Membe
     )
 }
 
-/// Waits until the added members have joined, and removes those that will never start. Needs a
-/// healed cluster.
+/// Waits until the added members have joined, and removes the members that will never start. All
+/// faults must have been healed first.
 pub(crate) async fn finish(work: DeskWork<MemberChanges>) {
     let Some(mut changes) = work.end().await else { return };
     for joining in changes.joining {
@@ -41,11 +42,11 @@ pub(crate) async fn finish(work: DeskWork<MemberChanges>) {
     changes.desk.remove_unstarted().await;
 }
 
-/// The changes of a run.
+/// The state of the operator that changes the membership during a run.
 pub(crate) struct MemberChanges {
     desk: OperatorClient,
     joining: Vec<JoinHandle<()>>,
-    /// Whether members refuse a change that leaves no quorum.
+    /// Whether members reject a membership change that would break the quorum.
     strict: bool,
 }
 
@@ -88,15 +89,15 @@ impl MemberChanges {
     }
 
     async fn remove(&mut self) {
-        // Also one that never started: it is taken back.
+        // The candidates include members that were added but never started.
         let cluster = &self.desk.cluster;
         let members = cluster.members_and_added();
         if members.len() < 2 {
             return;
         }
         let member = *self.desk.dice.pick(&members);
-        // Others may have been added with a vote, and without them those that remain decide
-        // nothing: only strict checks refuse that.
+        // Unstarted members may have been added as voters, so this removal could leave the running
+        // members without a quorum. Only strict reconfiguration checks reject such a removal.
         let waits_for_others =
             (0..cluster.size()).any(|other| other != member && cluster.is_unstarted(other));
         if waits_for_others && !self.strict {
@@ -119,7 +120,8 @@ impl OperatorClient {
         while let Some(members) = self.listed(id).await {
             match self.cluster.join(member, &members).await {
                 Ok(()) => break,
-                // Its peers are out of reach, or others were added or removed meanwhile.
+                // The member's peers are unreachable, or the membership has changed in the
+                // meantime.
                 Err(StartError::Join(why)) => {
                     self.cluster.world.note(format_args!("m{member} cannot join yet: {why}"));
                     clock::pass(AGAIN).await;
@@ -151,7 +153,8 @@ impl OperatorClient {
         }
     }
 
-    /// All members by their places; `None` when `id` is not among them any more.
+    /// Returns the slot indexes of all members, or `None` if `id` has been removed from the
+    /// cluster.
     async fn listed(&mut self, id: MemberId) -> Option<Vec<usize>> {
         let members = self.list().await;
         let is_listed = members.iter().any(|member| member.id == id.0);
@@ -159,7 +162,7 @@ impl OperatorClient {
         is_listed.then(|| urls.filter_map(|url| self.cluster.with_url(url)).collect())
     }
 
-    /// The linearizable list of the members, asked for until there is an answer.
+    /// Requests a linearizable member list, retrying until the request succeeds.
     async fn list(&mut self) -> Vec<pb::Member> {
         loop {
             let request = pb::MemberListRequest { linearizable: true };
@@ -174,8 +177,8 @@ impl OperatorClient {
         }
     }
 
-    /// Removes members that were added without a response: the cluster may list them, but they are
-    /// never started.
+    /// Removes the members whose add request got no response. The cluster may list these members,
+    /// but they are never started.
     async fn remove_unstarted(&mut self) {
         loop {
             let members = self.list().await;
@@ -199,7 +202,7 @@ impl OperatorClient {
     }
 }
 
-/// Whether a refusal says that nothing was changed.
+/// Returns whether the error guarantees that the request had no effect.
 fn is_certain(status: &Status) -> bool {
     !status.message().contains("timed out") && !status.message().contains("stopped")
 }

@@ -1,6 +1,6 @@
-//! The client with which operators call any running member, over its client services.
+//! The client that simulated operators use to call the client services of any running member.
 //!
-//! Must not know: what is asked, which fault is on.
+//! Must not know: the content of the requests, which faults are active.
 
 use std::future::Future;
 use std::sync::Arc;
@@ -14,24 +14,25 @@ use crate::clock;
 use crate::cluster::{SimCluster, SimProcess};
 use crate::random::Dice;
 
-/// How long an operator waits before something is tried again.
+/// The time that an operator waits before a retry.
 pub(crate) const AGAIN: Duration = Duration::from_millis(300);
-/// How long an operator waits for an answer.
+/// The time that an operator waits for a response.
 const PATIENCE: Duration = Duration::from_secs(10);
 
-/// See the module's page.
+/// A client that sends each request to a randomly chosen running member.
 pub(crate) struct OperatorClient {
     pub(crate) cluster: Arc<SimCluster>,
     pub(crate) dice: Dice,
 }
 
 impl OperatorClient {
-    /// A client for the operator who has this name in the trace.
+    /// Creates a client for the operator called `name`. The name selects the operator's random
+    /// stream.
     pub(crate) fn new(cluster: &Arc<SimCluster>, name: &str) -> Self {
         Self { cluster: Arc::clone(cluster), dice: cluster.world.dice(name) }
     }
 
-    /// Asks any member that runs. `None`: no answer came.
+    /// Sends a request to a randomly chosen running member. Returns `None` if no response arrives.
     pub(crate) async fn ask<T, F>(
         &mut self,
         what: &str,
@@ -63,26 +64,26 @@ impl OperatorClient {
     }
 }
 
-/// Signals an operator to start no further work. Clones share it.
+/// A flag that signals an operator to start no further work. Clones share the flag.
 #[derive(Clone, Default)]
 pub(crate) struct Pause(Arc<AtomicBool>);
 
 impl Pause {
-    /// Whether the operator must start no further work.
+    /// Returns whether the operator must not start further work.
     pub(crate) fn is_on(&self) -> bool {
         self.0.load(Ordering::Relaxed)
     }
 }
 
-/// What an operator does all through the run, until it is paused.
+/// The background task of an operator, which runs until it is paused.
 pub(crate) struct DeskWork<T> {
     pause: Pause,
     task: Option<JoinHandle<T>>,
 }
 
 impl<T: Send + 'static> DeskWork<T> {
-    /// Begins the work, if the plan has any. It ends after the pause, with what is left to be put
-    /// in order.
+    /// Spawns the task if the plan has work for this operator. After the pause, the task finishes
+    /// and returns the state that still needs cleanup.
     pub(crate) fn start<F>(work: Option<impl FnOnce(Pause) -> F>) -> Self
     where
         F: Future<Output = T> + Send + 'static,
@@ -92,14 +93,14 @@ impl<T: Send + 'static> DeskWork<T> {
         Self { pause, task }
     }
 
-    /// Begins nothing any more.
+    /// Signals the operator to start no further work.
     pub(crate) fn pause(&self) {
         self.pause.0.store(true, Ordering::Relaxed);
     }
 
-    /// Waits for the end of the work; `None` when there was none.
+    /// Waits for the task to finish and returns its result, or `None` if no task was started.
     pub(crate) async fn end(self) -> Option<T> {
-        // A panic of the operator has been heard as such.
+        // If the operator panicked, the panic hook has already recorded the panic.
         self.task?.await.ok()
     }
 }

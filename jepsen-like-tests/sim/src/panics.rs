@@ -1,6 +1,7 @@
-//! Panics of a run's tasks, which the runtime would swallow: an assertion that failed is a finding.
+//! Captures panics in a run's tasks, which the runtime would otherwise swallow. A failed assertion
+//! is reported as a finding.
 //!
-//! Invariant: panics are kept by thread, as each run has one to itself.
+//! Invariant: panics are recorded per thread, because each run has its own thread.
 
 use std::cell::RefCell;
 use std::panic::PanicHookInfo;
@@ -10,7 +11,7 @@ thread_local! {
     static HEARD: RefCell<Option<Vec<String>>> = const { RefCell::new(None) };
 }
 
-/// Listens for panics of this thread from here on, instead of printing them.
+/// Starts recording the current thread's panics instead of printing them.
 pub(crate) fn listen() {
     static INSTALLED: Once = Once::new();
     INSTALLED.call_once(|| {
@@ -24,7 +25,7 @@ pub(crate) fn listen() {
     HEARD.with_borrow_mut(|heard| *heard = Some(Vec::new()));
 }
 
-/// What was heard since [`listen`]; ends the listening.
+/// Stops recording and returns the panic messages recorded since [`listen`].
 pub(crate) fn take() -> Vec<String> {
     HEARD.with_borrow_mut(Option::take).unwrap_or_default()
 }

@@ -1,8 +1,7 @@
-//! Lasting partial partitions in an otherwise calm cluster. Each run tries one.
+//! Long-lasting partial partitions in an otherwise healthy cluster. Each run tests one partition.
 //!
-//! Invariant checked: every member of the majority whose members reach each other serves writes
-//! again.
-//! Must not know: what went on before.
+//! Invariant checked: every member of the connected majority serves writes again. Must not know:
+//! the earlier events of the run.
 
 use std::time::Duration;
 
@@ -14,25 +13,27 @@ use crate::cluster::SimCluster;
 use crate::requests;
 use crate::verdict::{LIVE_WITHIN, are_alike, eventually};
 
-/// Five election timeouts, and room for split votes among distant members.
+/// The time within which the majority must serve writes again: five election timeouts, plus a
+/// margin for split votes among distant members.
 const SERVES_WITHIN: Duration = Duration::from_secs(10);
 
-/// What fails between one member and all others.
+/// A kind of network failure between one member and the other members.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Partition {
-    /// The followers cannot call the leader.
+    /// The followers cannot connect to the leader.
     LeaderPortClosed,
-    /// The leader cannot call the followers.
+    /// The leader cannot connect to the followers.
     LeaderCannotConnect,
     /// No packet reaches the leader.
     LeaderReceivesNothing,
     /// No packet leaves the leader.
     LeaderSendsNothing,
-    /// The others cannot call one follower.
+    /// The other members cannot connect to one follower.
     FollowerPortClosed,
-    /// One follower cannot call the others.
+    /// One follower cannot connect to the other members.
     FollowerCannotConnect,
-    /// The leader and one follower lose each other's packets. Both reach the other members.
+    /// All packets between the leader and one follower are dropped. Both can still reach the other
+    /// members.
     LeaderAndFollowerApart,
 }
 
@@ -47,7 +48,8 @@ impl Partition {
         Self::LeaderAndFollowerApart,
     ];
 
-    /// Installs the partition, and returns the member that need not serve.
+    /// Installs the partition and returns the isolated member, which is not required to serve
+    /// writes.
     fn install(self, cluster: &SimCluster, leader: usize, follower: usize) -> usize {
         let network = &cluster.network;
         let is_about_follower = matches!(

@@ -1,7 +1,7 @@
-//! What a run consists of: sizes, weather and faults, drawn from its seed.
+//! The plan of a run: cluster sizes, network conditions and faults, all derived from the seed.
 //!
-//! Every seed draws another mix (a swarm): a fault that is always on hides what the others would
-//! find alone.
+//! Every seed selects a different mix of faults (swarm testing), because a fault that is always
+//! enabled hides bugs that the other faults would find on their own.
 
 use std::time::Duration;
 
@@ -13,56 +13,57 @@ use crate::network::LinkConditions;
 use crate::partitions::Partition;
 use crate::random::Dice;
 
-/// See the module's page.
+/// The parameters of one simulation run.
 #[derive(Clone, Debug)]
 pub(crate) struct SimPlan {
     pub(crate) members: usize,
     pub(crate) clients: usize,
     pub(crate) keys: usize,
-    /// How long faults go on.
+    /// The duration of the fault injection phase.
     pub(crate) chaos: Duration,
-    /// Longest pause of a client between two operations, in milliseconds.
+    /// The longest pause of a client between two operations, in milliseconds.
     pub(crate) pause_max_ms: u64,
-    /// Shortest and longest time between two faults, in milliseconds.
+    /// The shortest and longest time between two faults, in milliseconds.
     pub(crate) between_faults_ms: (u64, u64),
     pub(crate) weather: LinkConditions,
     pub(crate) faults: Vec<Fault>,
     pub(crate) retention: Retention,
     pub(crate) log_limits: LogLimits,
     pub(crate) watch_limits: Limits,
-    /// How many clients hold leases.
+    /// The number of clients that hold leases.
     pub(crate) holders: usize,
-    /// How often the remaining time of a lease is written into the log.
+    /// The interval at which the remaining TTL of a lease is checkpointed to the log.
     pub(crate) lease_checkpoint_interval: Duration,
-    /// How often idle watchers get a progress notification.
+    /// The interval at which idle watchers get a progress notification.
     pub(crate) progress_interval: Duration,
-    /// How many members may be added while the run goes on.
+    /// The maximum number of members that are added during the run.
     pub(crate) joiners: usize,
-    /// Shortest and longest time between two changes of the members, in milliseconds; no changes
-    /// without it.
+    /// The shortest and longest time between two membership changes, in milliseconds. `None`
+    /// disables membership changes.
     pub(crate) between_changes_ms: Option<(u64, u64)>,
-    /// Whether members ask for a settled cluster before they are changed.
+    /// Whether members require a healthy cluster before they accept a membership change.
     pub(crate) strict_changes: bool,
-    /// Shortest and longest time between two alarms for space, in milliseconds; no alarms without
-    /// it.
+    /// The shortest and longest time between two NOSPACE alarms, in milliseconds. `None` disables
+    /// the alarms.
     pub(crate) between_alarms_ms: Option<(u64, u64)>,
-    /// How far members are apart: the least time of a message one way, in milliseconds.
+    /// The maximum distance between two members, expressed as the minimum one-way latency of their
+    /// link in milliseconds.
     pub(crate) distance_max_ms: u64,
-    /// Whether the clocks of members stand still at times, and jump.
+    /// Whether the members' clocks occasionally stop and jump.
     pub(crate) clocks_stand_still: bool,
-    /// Shortest and longest time until authentication is switched on again, in milliseconds; it
-    /// stays off without it.
+    /// The shortest and longest time before authentication is enabled again, in milliseconds.
+    /// `None` leaves authentication disabled.
     pub(crate) between_switches_ms: Option<(u64, u64)>,
-    /// Before so many of a thousand writes an engine makes its rows durable by itself.
+    /// The probability, in thousandths, that a storage engine flushes spontaneously before a write.
     pub(crate) engine_flushes_per_mille: u32,
-    /// What the cluster must bear in the end, when all else is calm.
+    /// The final test that the cluster must pass after all faults have been healed.
     pub(crate) trial: Trial,
-    /// The lasting partition in which the calm cluster must serve.
+    /// The long-lasting partition during which the healed cluster must keep serving.
     pub(crate) partition: Partition,
 }
 
 impl SimPlan {
-    /// The plan of a seed.
+    /// Generates a plan from the run's random stream.
     pub(crate) fn draw(dice: &mut Dice) -> Self {
         let faults: Vec<Fault> = Fault::USUAL.into_iter().filter(|_| dice.chance(600)).collect();
         Self {
@@ -114,7 +115,8 @@ impl SimPlan {
         .with_partitions(dice)
     }
 
-    /// In every second run members come and go; some of those begin with a single one.
+    /// Enables membership changes in half of the runs. Some of these runs start with a single
+    /// member.
     fn with_changes(self, dice: &mut Dice) -> Self {
         if dice.chance(500) {
             return self;
@@ -128,13 +130,13 @@ impl SimPlan {
         }
     }
 
-    /// In every fourth run the space seems to be used up at times.
+    /// Enables occasional NOSPACE alarms in a quarter of the runs.
     fn with_alarms(self, dice: &mut Dice) -> Self {
         let between = dice.chance(250).then(|| *dice.pick(&[(100, 2_000), (2_000, 8_000)]));
         Self { between_alarms_ms: between, ..self }
     }
 
-    /// In some runs the members are in different cities.
+    /// Adds wide-area latency between the members in some runs.
     fn with_distances(self, dice: &mut Dice) -> Self {
         Self { distance_max_ms: *dice.pick(&[0, 0, 0, 20, 60, 100]), ..self }
     }
@@ -148,7 +150,8 @@ impl SimPlan {
         Self { between_switches_ms: between, ..self }
     }
 
-    /// In every second run disks turn slow, in some of them so slow that a leader takes no more.
+    /// Enables slow disks in half of the runs. In some of these runs the limit on unsynced bytes is
+    /// so low that the leader stops accepting proposals.
     fn with_disks(mut self, dice: &mut Dice) -> Self {
         self.engine_flushes_per_mille = *dice.pick(&[0, 5, 50]);
         if dice.chance(500) {
@@ -178,13 +181,13 @@ impl SimPlan {
 /// A kind of fault.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Fault {
-    /// What one member says to another does not arrive.
+    /// Messages from one member to another are dropped.
     OneWay,
-    /// Two members do not hear each other.
+    /// Messages between two members are dropped in both directions.
     TwoWay,
     /// A member is cut off from all others.
     Isolated,
-    /// Messages take long, get lost and come twice.
+    /// Messages are delayed, lost and duplicated.
     Storm,
     /// A member loses power.
     Crash,
@@ -192,11 +195,11 @@ pub(crate) enum Fault {
     CrashAll,
     /// A member is stopped cleanly and started again.
     Restart,
-    /// The leader is asked to hand its office over.
+    /// The leader is told to transfer leadership.
     Transfer,
     /// A member's disk fails; it must stop by itself, and comes back on what was synced.
     DiskError,
-    /// The disk of a member's log turns slow, and may fail before it is well again.
+    /// A member's log disk becomes slow, and may fail before it recovers.
     SlowDisk,
     /// Some or all members cannot call a member, or it cannot call them. Calls the other way work.
     Firewall,
@@ -205,7 +208,7 @@ pub(crate) enum Fault {
 }
 
 impl Fault {
-    /// Those that most runs have; the others are drawn apart.
+    /// The faults that most runs include. The others are selected separately.
     pub(crate) const USUAL: [Fault; 9] = [
         Fault::OneWay,
         Fault::TwoWay,
@@ -222,13 +225,13 @@ impl Fault {
 /// See the module's page.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Trial {
-    /// Nothing happens.
+    /// The cluster stays idle.
     Rest,
-    /// A follower is cut off for a while, and returns.
+    /// A follower is cut off for a while and then rejoins.
     FollowerReturns,
     /// The log disks of all followers are slow while clients write.
     SlowFollowers,
-    /// One member applies another value than the others.
+    /// One member applies a different value than the other members.
     CorruptMember,
 }
 

@@ -1,24 +1,24 @@
-//! What the state of a member forbids its clients, and whether an entry broke it.
+//! The writes that a member's state forbids, and the check that no applied entry performed them.
 //!
-//! Must not know: members, who forbade it.
+//! Must not know: members, who imposed a prohibition.
 
 use proto::etcdserverpb::AlarmType;
 use store::{EventKind, Reader, RevisionEvents};
 
-/// What is forbidden at one position of the log.
+/// The writes that are forbidden at one position in the log.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Prohibitions {
-    /// No client may add data: there is no space.
+    /// Whether adding data is forbidden because the NOSPACE alarm is active.
     adding: bool,
-    /// Clients without a user name may not write: authentication is on.
+    /// Whether anonymous writes are forbidden because authentication is enabled.
     strangers: bool,
 }
 
-/// The key that only strangers write.
+/// The key that only unauthenticated clients write.
 pub(crate) const STRANGERS_KEY: &str = "stranger";
 
 impl Prohibitions {
-    /// What a state forbids.
+    /// Returns the prohibitions that are in force in the state of `reader`.
     pub(crate) fn of(reader: &Reader) -> Self {
         let is_for_space = |alarm: i32| alarm == i32::from(AlarmType::Nospace);
         Self {
@@ -27,13 +27,14 @@ impl Prohibitions {
         }
     }
 
-    /// What both forbid. An entry may lift a prohibition and use that at once: only what holds
-    /// before it and after it binds it.
+    /// Returns the prohibitions common to both sets. An entry may lift a prohibition and take
+    /// advantage of that immediately, so only the prohibitions in force both before and after the
+    /// entry apply to it.
     pub(crate) fn and(self, other: Self) -> Self {
         Self { adding: self.adding && other.adding, strangers: self.strangers && other.strangers }
     }
 
-    /// Looks at what was changed under these prohibitions.
+    /// Checks that none of the events violates these prohibitions.
     pub(crate) fn check(self, events: &[RevisionEvents]) -> Result<(), String> {
         for made in events {
             let revision = made.revision;

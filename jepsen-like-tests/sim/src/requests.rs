@@ -1,7 +1,7 @@
-//! The requests that clients send to a member's services, and how the responses are read.
+//! Builds the requests that simulated clients send to a member, and interprets the responses.
 //!
-//! Invariant: an error that leaves open whether the request took effect is reported as such.
-//! Must not know: history.
+//! Invariant: an error that leaves the outcome of a request unknown is classified as unknown. Must
+//! not know: the history.
 
 use bytes::Bytes;
 use checkers::history::ReadValue;
@@ -23,21 +23,21 @@ fn text(text: &str) -> Bytes {
     Bytes::copy_from_slice(text.as_bytes())
 }
 
-/// What a request was answered with.
+/// The payload of a successful response.
 #[derive(Debug)]
 pub(crate) enum AnswerContent {
     Put,
-    /// How many keys went.
+    /// The number of deleted keys.
     Deleted(i64),
     Txn(TxnResponse),
-    /// Of compactions and leases.
+    /// A compaction or lease request succeeded.
     Done,
 }
 
-/// An answer, and the revision in its header.
+/// The revision in a response's header, and the response's payload.
 pub(crate) type SimAnswer = (i64, AnswerContent);
 
-/// Makes a request of a member, and looks at its errors.
+/// Sends a request to a member, and passes any error to the process's observer for checking.
 pub(crate) async fn send(process: &SimProcess, request: Request) -> Result<SimAnswer, Status> {
     let answer = ask(process, request).await;
     answer.inspect_err(|status| process.observer.look_at_error(status))
@@ -77,18 +77,18 @@ fn revision(header: Option<&ResponseHeader>) -> i64 {
     header.map_or(0, |header| header.revision)
 }
 
-/// What an error says of its request.
+/// The conclusion that an error allows about the outcome of its request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum ErrorClass {
-    /// It may have taken effect, or may yet.
+    /// The request may have taken effect, or may still take effect.
     Unknown,
-    /// It never reached the state.
+    /// The request was rejected before it reached the state machine.
     Refused,
-    /// It reached the state, which refused it.
+    /// The request reached the state machine and was rejected there.
     RefusedByTheState,
 }
 
-/// Which refusal an error is.
+/// Classifies an error by whether its request may have taken effect.
 pub(crate) fn refusal(status: &Status) -> ErrorClass {
     match status.code() {
         Code::Unavailable if status.message() == EtcdError::NoLeader.message() => {
@@ -102,22 +102,23 @@ pub(crate) fn refusal(status: &Status) -> ErrorClass {
     }
 }
 
-/// Sets a key.
+/// Builds a request that sets a key.
 pub(crate) fn put(key: &str, value: &str, lease: i64) -> PutRequest {
     PutRequest { key: text(key), value: text(value), lease, ..PutRequest::default() }
 }
 
-/// Removes a key.
+/// Builds a request that deletes a key.
 pub(crate) fn delete(key: &str) -> Request {
     Request::DeleteRange(DeleteRangeRequest { key: text(key), ..DeleteRangeRequest::default() })
 }
 
-/// Reads a key.
+/// Builds a request that reads a key.
 pub(crate) fn range(key: &str) -> RangeRequest {
     RangeRequest { key: text(key), ..RangeRequest::default() }
 }
 
-/// Sets a key if it is as it was seen, and reads it otherwise.
+/// Builds a compare-and-swap transaction, which sets the key if it has the expected value and reads
+/// the key otherwise.
 pub(crate) fn swap(key: &str, expected: Option<&str>, value: &str) -> Request {
     let (target, target_union) = match expected {
         Some(expected) => (CompareTarget::Value, TargetUnion::Value(text(expected))),
@@ -138,29 +139,29 @@ pub(crate) fn swap(key: &str, expected: Option<&str>, value: &str) -> Request {
     })
 }
 
-/// Sets several keys in one revision.
+/// Builds a transaction that sets several keys in one revision.
 pub(crate) fn put_many(keys: &[String], value: &str) -> Request {
     let puts = keys.iter().map(|key| Op::RequestPut(put(key, value, 0)));
     let success = puts.map(|put| RequestOp { request: Some(put) }).collect();
     Request::Txn(TxnRequest { success, ..TxnRequest::default() })
 }
 
-/// Forgets the history below a revision.
+/// Builds a request that compacts the history below `revision`.
 pub(crate) fn compact(revision: i64) -> Request {
     Request::Compaction(CompactionRequest { revision, physical: false })
 }
 
-/// Makes a lease.
+/// Builds a request that grants a lease.
 pub(crate) fn grant(id: i64, ttl_s: i64) -> Request {
     Request::LeaseGrant(LeaseGrantRequest { id, ttl: ttl_s })
 }
 
-/// Ends a lease and its keys.
+/// Builds a request that revokes a lease, which also deletes the lease's keys.
 pub(crate) fn revoke(id: i64) -> Request {
     Request::LeaseRevoke(LeaseRevokeRequest { id })
 }
 
-/// The first key-value of a range's answer.
+/// Returns the first key-value pair of a range response.
 pub(crate) fn found(response: &RangeResponse) -> Option<ReadValue> {
     response.kvs.first().map(found_as)
 }
@@ -170,7 +171,7 @@ fn found_as(kv: &KeyValue) -> ReadValue {
     ReadValue { value, mod_revision: kv.mod_revision }
 }
 
-/// What the range of a refused swap found.
+/// Returns the value that a failed compare-and-swap read in its failure branch.
 pub(crate) fn found_instead(response: &TxnResponse) -> Option<ReadValue> {
     match response.responses.first()?.response.as_ref()? {
         response_op::Response::ResponseRange(response) => found(response),
@@ -178,7 +179,7 @@ pub(crate) fn found_instead(response: &TxnResponse) -> Option<ReadValue> {
     }
 }
 
-/// The first key-value that a member's state has under a key.
+/// Reads a key directly from a member's state.
 pub(crate) fn found_in(reader: &store::Reader, key: &str) -> Result<Option<ReadValue>, String> {
     let response = reader.range(&range(key)).map_err(|error| error.to_string())?;
     let first = response.kvs.first().map(|kv| kv.decode()).transpose();

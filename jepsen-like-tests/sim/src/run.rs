@@ -1,7 +1,7 @@
-//! One run: a seed's cluster from its first start to the verdict.
+//! Runs the simulation for one seed, from the start of the cluster to the final checks.
 //!
-//! Invariant: a run has a thread and a runtime of its own, paused and seeded, so that it depends on
-//! its settings alone.
+//! Invariant: each run has its own thread and its own runtime, with paused time and a seeded random
+//! number generator, so the result depends only on the settings.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -19,42 +19,43 @@ use crate::watchers::Watchers;
 use crate::world::SimWorld;
 use crate::{administrator, operator, panics, partitions, space_alarms, trial, verdict};
 
-/// What a run is to be.
+/// The settings of a simulation run.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Settings {
-    /// Everything follows from it.
+    /// The seed that determines the whole run.
     pub seed: u64,
-    /// A bug to plant.
+    /// A bug to inject deliberately, if any.
     pub canary: Option<Canary>,
-    /// Whether the trace's lines are wanted, and not their hash alone.
+    /// Whether to keep the lines of the trace in addition to their hash.
     pub keep_trace: bool,
 }
 
-/// What a run came to.
+/// The result of a simulation run.
 pub struct RunOutcome {
-    /// Its seed.
+    /// The seed of the run.
     pub seed: u64,
-    /// What was found wrong, in order; empty is a pass.
+    /// The violations found, in order. The run passed if this list is empty.
     pub findings: Vec<String>,
-    /// What happened.
+    /// The trace of the run's events.
     pub trace: Trace,
-    /// Operations of clients that went into the history.
+    /// The number of client operations recorded in the history.
     pub operations: usize,
-    /// Those of them that were answered.
+    /// The number of recorded operations that received a response.
     pub answered: usize,
-    /// Entries of the log that were applied.
+    /// The number of log entries that were applied.
     pub entries: usize,
-    /// Revisions made.
+    /// The number of revisions that were created.
     pub revisions: i64,
-    /// Terms with a leader.
+    /// The number of terms that had a leader.
     pub terms: usize,
-    /// Leases granted, and those of them that time ended.
+    /// The number of leases that were granted, and the number of leases that expired.
     pub leases: (usize, usize),
-    /// Its sizes, weather and faults, in words.
+    /// A description of the run's sizes, network conditions and faults.
     pub plan: String,
 }
 
-/// Where two runs differ, if they do: two runs of the same settings must not.
+/// Describes the first difference between the traces of two runs, if any. Two runs with the same
+/// settings must not differ.
 #[must_use]
 pub fn first_difference(one: &RunOutcome, other: &RunOutcome) -> Option<String> {
     if one.trace.hash() == other.trace.hash() && one.trace.count() == other.trace.count() {
@@ -72,10 +73,10 @@ pub fn first_difference(one: &RunOutcome, other: &RunOutcome) -> Option<String> 
     ))
 }
 
-/// Virtual time after which a run hangs.
+/// The virtual time after which a run is considered to hang.
 const HANGS_AFTER: Duration = Duration::from_secs(600);
 
-/// Runs a seed. Takes the calling thread until it is done.
+/// Runs the simulation for one seed. Blocks the calling thread until the run is complete.
 #[must_use]
 pub fn run(settings: Settings) -> RunOutcome {
     let trace = Trace::new(settings.keep_trace);
@@ -112,7 +113,7 @@ pub fn run(settings: Settings) -> RunOutcome {
     }
 }
 
-/// The whole life of a cluster, or as much of it as there was until the first finding.
+/// Runs the cluster through all phases, stopping early at the first finding.
 async fn live(world: &Arc<SimWorld>, plan: &SimPlan) -> Option<Arc<SimLoad>> {
     world.note(format_args!("seed {} {plan:?}", world.seed));
     let cluster = Arc::new(SimCluster::new(world, plan));
@@ -150,7 +151,7 @@ async fn phases(cluster: &Arc<SimCluster>, plan: &SimPlan, load: &Arc<SimLoad>) 
     load.stop();
     holders.stop().await;
     watchers.hurry();
-    // A panic of a client has been heard as such.
+    // If a client panicked, the panic hook has already recorded the panic.
     drop(clients.await);
     verdict::settle(cluster, &watchers).await;
     trial::keeps_its_leader(cluster, plan.trial).await;

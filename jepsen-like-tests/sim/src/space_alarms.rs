@@ -1,8 +1,9 @@
-//! An operator who raises the alarm for space now and then, and disarms it again.
+//! A simulated operator that occasionally raises the NOSPACE alarm and then disarms it.
 //!
-//! While it is on, no client may add data; the observers check that where entries are applied.
+//! While the alarm is active, no client may add data. The observers check this rule when entries
+//! are applied.
 //!
-//! Must not know: which fault is on.
+//! Must not know: which faults are active.
 
 use std::sync::Arc;
 
@@ -14,13 +15,13 @@ use crate::cluster::SimCluster;
 use crate::operator_client::{AGAIN, DeskWork, OperatorClient, Pause};
 use crate::plan::SimPlan;
 
-/// Begins, if the plan has alarms.
+/// Starts the operator if the plan includes alarms.
 pub(crate) fn start(cluster: &Arc<SimCluster>, plan: &SimPlan) -> DeskWork<OperatorClient> {
     let desk = OperatorClient::new(cluster, "alarms");
     DeskWork::start(plan.between_alarms_ms.map(|between| move |pause| work(desk, pause, between)))
 }
 
-/// Disarms what is left. Needs a healed cluster.
+/// Disarms any alarm that is still active. All faults must have been healed first.
 pub(crate) async fn finish(alarms: DeskWork<OperatorClient>) {
     if let Some(mut desk) = alarms.end().await {
         desk.disarm().await;

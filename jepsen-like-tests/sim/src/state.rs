@@ -1,9 +1,8 @@
-//! A process's view of its engines: every write is shown to the observer before it is made.
+//! Wraps the storage engines of a process so that the observer is notified before every write.
 //!
-//! An engine makes its rows durable when it is asked to, and whenever it likes: between any two
-//! writes.
+//! An engine flushes on request, and may also flush spontaneously between any two writes.
 //!
-//! Must not know: what rows mean.
+//! Must not know: the meaning of the stored rows.
 
 use std::sync::{Arc, Weak};
 
@@ -17,19 +16,19 @@ use store::engine::{
 use crate::observer::Observer;
 use crate::random::Dice;
 
-/// The generations of a member, observed.
+/// The generations of a member's storage engine, each wrapped to notify the observer of writes.
 pub(crate) struct ObservedEngines {
     inner: MemoryEngines,
     observer: Arc<Observer>,
-    /// When an engine flushes by itself.
+    /// The schedule of spontaneous flushes.
     flushes: Arc<OwnFlushes>,
-    /// Set: rows get lost.
+    /// If set, the engine occasionally loses rows.
     loss: Option<Arc<RowLoss>>,
 }
 
-/// How often engines flush by themselves.
+/// The settings for flushes that an engine performs without a request.
 pub(crate) struct OwnFlushes {
-    /// Before so many of a thousand writes.
+    /// The probability of a flush before each write, in thousandths.
     per_mille: u32,
     dice: Mutex<Dice>,
 }
@@ -40,10 +39,10 @@ impl OwnFlushes {
     }
 }
 
-/// How an engine loses rows.
+/// The settings for an injected bug in which an engine loses rows.
 pub(crate) struct RowLoss {
     space: Space,
-    /// In so many of a thousand batches the last row of that space is lost.
+    /// The probability, in thousandths, that a batch loses its last row in `space`.
     per_mille: u32,
     dice: Mutex<Dice>,
 }
@@ -117,9 +116,9 @@ impl CheckpointSink for ObservedSink {
     }
 }
 
-/// Who is shown every write.
+/// Engine hooks that notify the observer before every write.
 struct WriteObserver {
-    /// Weak: the observer's reader holds the engine.
+    /// The reference is weak to avoid a cycle: the observer's reader holds the engine.
     observer: Weak<Observer>,
     engine: Arc<dyn Engine>,
     flushes: Arc<OwnFlushes>,
@@ -132,7 +131,7 @@ impl EngineHooks for WriteObserver {
             observer.look();
         }
         if self.flushes.dice.lock().chance(self.flushes.per_mille) {
-            // One that fails is tried again by the next.
+            // A failed flush can be ignored, because the next flush retries it.
             drop(self.engine.flush());
         }
         match &self.loss {
@@ -142,7 +141,7 @@ impl EngineHooks for WriteObserver {
     }
 }
 
-/// The batch, now and then without the last row of a space.
+/// Returns the batch, occasionally with its last put in the configured space removed.
 fn with_a_loss(batch: WriteBatch, loss: &RowLoss) -> WriteBatch {
     let is_row = |operation: &Operation| match operation {
         Operation::Put { space, .. } => *space == loss.space,

@@ -1,7 +1,8 @@
-//! What happened in a run, in order: a hash of every line, and the lines when they are wanted.
+//! The ordered trace of a run's events: a hash over all lines and, on request, the lines
+//! themselves.
 //!
-//! Invariant: a line holds nothing that differs between two runs of one seed, so that a difference
-//! is a hole in the determinism.
+//! Invariant: no line contains data that may differ between two runs of the same seed, so any
+//! difference reveals nondeterminism.
 
 use std::fmt::{self, Write as _};
 use std::sync::Arc;
@@ -9,7 +10,7 @@ use std::sync::Arc;
 use parking_lot::Mutex;
 use tokio::time::Instant;
 
-/// The trace of a run. Clones share it.
+/// The trace of a run. Clones share the same trace.
 #[derive(Clone)]
 pub struct Trace {
     inner: Arc<Mutex<TraceState>>,
@@ -25,14 +26,14 @@ struct TraceState {
 }
 
 impl Trace {
-    /// An empty trace; with `keep`, the lines can be read afterwards.
+    /// Creates an empty trace. If `keep` is set, the lines are stored and can be read later.
     pub(crate) fn new(keep: bool) -> Self {
         let inner =
             TraceState { began: None, hash: 0, count: 0, line: String::new(), kept: Vec::new() };
         Self { inner: Arc::new(Mutex::new(inner)), keep }
     }
 
-    /// Adds a line, with the virtual time before it.
+    /// Appends a line, prefixed with the virtual time.
     pub(crate) fn note(&self, what: fmt::Arguments<'_>) {
         let mut inner = self.inner.lock();
         let now = Instant::now();
@@ -49,26 +50,26 @@ impl Trace {
         inner.line = line;
     }
 
-    /// The hash of all lines so far.
+    /// Returns the hash of all lines so far.
     #[must_use]
     pub fn hash(&self) -> u64 {
         self.inner.lock().hash
     }
 
-    /// How many lines there are.
+    /// Returns the number of lines.
     #[must_use]
     pub fn count(&self) -> u64 {
         self.inner.lock().count
     }
 
-    /// The lines; empty unless they were to be kept.
+    /// Returns the lines, or an empty list if the trace does not keep them.
     #[must_use]
     pub fn lines(&self) -> Vec<String> {
         self.inner.lock().kept.clone()
     }
 }
 
-/// FNV-1a over `bytes`, begun from another hash.
+/// Computes the FNV-1a hash of `bytes`, seeded with the hash `from`.
 pub(crate) fn fnv(from: u64, bytes: &[u8]) -> u64 {
     let start = 0xcbf2_9ce4_8422_2325 ^ from;
     bytes.iter().fold(start, |hash, byte| (hash ^ u64::from(*byte)).wrapping_mul(0x0100_0000_01b3))

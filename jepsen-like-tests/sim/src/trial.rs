@@ -1,11 +1,13 @@
-//! Final trials that a cluster must pass once all else is calm. Each run tries one.
+//! Final tests that a cluster must pass after all faults have been healed. Each run performs one of
+//! these tests.
 //!
 //! Invariants checked: a leader that can reach a quorum stays leader despite distant members, a
-//! follower that was cut off and returns, or slow disks on other members; with slow disks it can
-//! also confirm its leadership at any time. A member whose state differs is named in an alarm, no
-//! write succeeds while the alarm is on, and the alarm returns as long as its cause remains.
+//! follower that rejoins after being cut off, or slow disks on other members. With slow disks, the
+//! leader can also confirm its leadership at any time. A member whose state differs is named in a
+//! CORRUPT alarm, no write succeeds while the alarm is active, and the alarm is raised again as
+//! long as the corruption remains.
 //!
-//! Must not know: what went on before.
+//! Must not know: the earlier events of the run.
 
 use std::time::Duration;
 
@@ -20,16 +22,16 @@ use crate::plan::Trial;
 use crate::verdict::{LIVE_WITHIN, are_alike, eventually, write_through};
 use crate::{clock, requests};
 
-/// How long a calm cluster is watched.
+/// The time for which the healed cluster is observed.
 const CALM: Duration = Duration::from_secs(8);
 
-/// Watches a calm cluster: it must not change its leader.
+/// Runs the trial on a healed cluster and checks that the leader does not change.
 pub(crate) async fn keeps_its_leader(cluster: &SimCluster, trial: Trial) {
     let terms = || cluster.world.ledger.lock().terms();
     let before = terms();
     let followers = followers(cluster);
     match (trial, &followers[..]) {
-        // Without it the others are a quorum still.
+        // The other members still form a quorum without this follower.
         (Trial::FollowerReturns, [one, _, ..]) => cut_off(cluster, *one).await,
         (Trial::SlowFollowers, [_, ..]) => write_with_slow(cluster, &followers).await,
         _ => clock::pass(CALM).await,
@@ -40,7 +42,7 @@ pub(crate) async fn keeps_its_leader(cluster: &SimCluster, trial: Trial) {
     }
 }
 
-/// All running members except the leader.
+/// Returns all running members except the leader.
 fn followers(cluster: &SimCluster) -> Vec<usize> {
     let leader = cluster.leader();
     cluster.running().into_iter().filter(|member| Some(*member) != leader).collect()
@@ -70,7 +72,7 @@ async fn write_with_slow(cluster: &SimCluster, followers: &[usize]) {
             return world.found(format_args!("slow disks of others took the office: {now:?}"));
         }
         let put = Request::Put(requests::put("slowly", "written", 0));
-        // Whether it was in time is not the question.
+        // The write may time out; only the stability of the leader is checked here.
         drop(requests::send(&process, put).await);
     }
     followers.iter().for_each(|follower| cluster.recover_disk(*follower));
@@ -79,7 +81,8 @@ async fn write_with_slow(cluster: &SimCluster, followers: &[usize]) {
         .await;
 }
 
-/// Alters the state of a follower, which the cluster must find out. Comes last.
+/// Corrupts the state of a follower and checks that the cluster detects the corruption. Must be the
+/// last step of a run.
 pub(crate) async fn finds_the_corrupt(cluster: &SimCluster) {
     let followers = followers(cluster);
     let (Some(leader), [corrupt, others @ ..]) = (cluster.leader(), &followers[..]) else { return };
@@ -90,7 +93,7 @@ pub(crate) async fn finds_the_corrupt(cluster: &SimCluster) {
     if !write_through(cluster, leader, deadline).await {
         return;
     }
-    // Compat: etcd names member 0 where two members contradict each other.
+    // Compat: etcd reports member ID 0 when a cluster has only two members and they disagree.
     let member_id = if others.is_empty() { 0 } else { cluster.id(*corrupt).0 };
     let alarm = AlarmType::Corrupt.into();
     let is_named = |member: usize| {

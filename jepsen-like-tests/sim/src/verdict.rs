@@ -1,6 +1,7 @@
-//! The end of a run: quiet, liveness, agreement, and the checkers over all that was seen.
+//! The final checks of a run: waits for the cluster to settle, checks liveness and agreement, and
+//! runs the checkers on the recorded history.
 //!
-//! Must not know: which faults were on.
+//! Must not know: which faults were injected.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -18,13 +19,13 @@ use crate::cluster::SimCluster;
 use crate::requests;
 use crate::watchers::Watchers;
 
-/// How long a healed cluster may take to elect, write, and be alike.
+/// The time that a healed cluster has to elect a leader, accept writes and converge.
 pub(crate) const LIVE_WITHIN: Duration = Duration::from_secs(30);
-/// How often it is looked at.
+/// The interval at which a condition is polled.
 const LOOK: Duration = Duration::from_millis(10);
 
-/// Waits until a healed cluster serves and its members are alike. What does not happen in time is
-/// a finding.
+/// Waits until a healed cluster serves requests and its members have converged. Reports a finding
+/// for any step that times out.
 pub(crate) async fn settle(cluster: &SimCluster, watchers: &Watchers) {
     let deadline = Instant::now() + LIVE_WITHIN;
     let led = eventually(cluster, deadline, "there is no leader", || cluster.leader().is_some());
@@ -40,7 +41,8 @@ pub(crate) async fn settle(cluster: &SimCluster, watchers: &Watchers) {
             return;
         }
     }
-    // Before the members are compared: time ends leases as long as there are some.
+    // Wait for all leases to expire before comparing the members, because each expiry changes the
+    // state.
     let ended = || cluster.world.leases.lock().living().is_none();
     if !eventually(cluster, deadline, "a lease does not end", ended).await {
         return;
@@ -66,7 +68,7 @@ pub(crate) async fn settle(cluster: &SimCluster, watchers: &Watchers) {
     eventually(cluster, deadline, "compaction did not end", compacted).await;
 }
 
-/// Whether all that run have applied the same, to the same state.
+/// Returns whether all running members have applied the same entries and have the same state.
 pub(crate) fn are_alike(cluster: &SimCluster) -> bool {
     let states = cluster
         .running()
@@ -76,8 +78,9 @@ pub(crate) fn are_alike(cluster: &SimCluster) -> bool {
     states.iter().all(|state| state.is_some() && *state == states[0])
 }
 
-/// Whether the running members are exactly the voters: a removed member has stopped, and a member
-/// that started is a voter. One that was added and never started must not be a voter.
+/// Returns whether the running members are exactly the voters. A removed member must have stopped,
+/// a started member must be a voter, and a member that was added but never started must not be a
+/// voter.
 fn runs_as_listed(cluster: &SimCluster) -> bool {
     let Some(leader) = cluster.leader().and_then(|leader| cluster.process(leader)) else {
         return false;
@@ -90,7 +93,8 @@ fn runs_as_listed(cluster: &SimCluster) -> bool {
     voters == running
 }
 
-/// Writes through a member, as often as it takes. What does not happen in time is a finding.
+/// Writes through `member`, retrying until the write succeeds. Reports a finding and returns false
+/// if the deadline passes.
 pub(crate) async fn write_through(cluster: &SimCluster, member: usize, deadline: Instant) -> bool {
     let key = format!("settled{member}");
     loop {
@@ -118,7 +122,7 @@ pub(crate) async fn write_through(cluster: &SimCluster, member: usize, deadline:
     }
 }
 
-/// Waits for a condition; a finding when it does not hold in time.
+/// Waits for a condition to hold. Reports a finding and returns false if the deadline passes.
 pub(crate) async fn eventually(
     cluster: &SimCluster,
     deadline: Instant,
@@ -135,7 +139,7 @@ pub(crate) async fn eventually(
     true
 }
 
-/// Holds everything that was seen against the one history.
+/// Checks all client operations and member states against the authoritative history.
 pub(crate) fn judge(cluster: &SimCluster, operations: &[Operation], refused: &[String]) {
     let world = &cluster.world;
     let changes = world.ledger.lock().changes();
@@ -160,8 +164,8 @@ pub(crate) fn judge(cluster: &SimCluster, operations: &[Operation], refused: &[S
     states(cluster);
 }
 
-/// A value that two revisions wrote: a command took effect twice. Clients never write a value
-/// again; theirs end with a number.
+/// Finds a value that was written at two revisions, which means that a command was applied twice.
+/// Clients never write the same value twice: each of their values ends with a number.
 fn written_twice(changes: &[StoreChange]) -> Option<(&str, i64, i64)> {
     let mut written: BTreeMap<&str, i64> = BTreeMap::new();
     changes.iter().find_map(|change| {
@@ -171,7 +175,7 @@ fn written_twice(changes: &[StoreChange]) -> Option<(&str, i64, i64)> {
     })
 }
 
-/// Holds each member's state against the others' and against the history.
+/// Compares each member's state with the other members' states and with the history.
 fn states(cluster: &SimCluster) {
     let world = &cluster.world;
     let mut hashes = Vec::new();
@@ -201,12 +205,12 @@ fn states(cluster: &SimCluster) {
     }
 }
 
-/// The keys whose histories no order explains.
+/// Returns a message for each key whose history could not be shown to be linearizable.
 fn unlinearizable(order: &revision::Order, operations: &[Operation]) -> Vec<String> {
     let mut by_key: BTreeMap<&str, Vec<Operation>> = BTreeMap::new();
     for operation in operations {
-        // A write without an answer whose value never showed did not happen: leaving it out keeps
-        // the search small.
+        // A write that got no response and whose value never appeared did not take effect. Omitting
+        // such writes keeps the search small.
         let happened = match &operation.action {
             ClientAction::Write { value } | ClientAction::Swap { value, .. } => {
                 operation.returned_ns.is_some() || order.wrote(value).is_some()
@@ -228,7 +232,7 @@ fn unlinearizable(order: &revision::Order, operations: &[Operation]) -> Vec<Stri
     refusals.collect()
 }
 
-/// The members' disks and processes in words, for a run that hangs.
+/// Describes the state of each member's process, to help diagnose a run that hangs.
 pub(crate) fn describe(cluster: &Arc<SimCluster>) -> Vec<String> {
     let members = (0..cluster.size()).map(|member| match cluster.process(member) {
         None => format!("m{member} does not run"),

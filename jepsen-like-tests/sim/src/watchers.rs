@@ -1,12 +1,14 @@
-//! Watchers of all keys, each of which must receive the one history without a gap.
+//! Simulated watchers of all keys. Each watcher must receive the authoritative history without
+//! gaps.
 //!
-//! A watcher goes on where it was when its process dies, on the same member or on another. Some
-//! read slowly, some ask for fragments, for previous values, for progress.
+//! When a watcher's process dies, the watcher resumes from its last revision, on the same member or
+//! on another member. Some watchers read slowly, and some request fragments, previous values or
+//! progress notifications.
 //!
-//! Invariant checked at each answer: the next revision is the one after the last, whole, and says
-//! what the ledger says; progress never runs ahead of the events.
+//! Invariant checked for each response: revisions arrive consecutively, are complete and match the
+//! ledger, and a progress notification is never ahead of the events.
 //!
-//! Must not know: which fault is on.
+//! Must not know: which faults are active.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicI64, Ordering};
@@ -24,17 +26,17 @@ use crate::cluster::{SimCluster, SimProcess};
 use crate::ledger::change;
 use crate::random::Dice;
 
-/// How far the watchers of a run have come.
+/// The progress of all watchers of a run.
 pub(crate) struct Watchers {
-    /// By watcher, the revision up to which it has everything. All but the last are at home on
-    /// the member of their number.
+    /// For each watcher, the revision up to which it has received all events. Every watcher except
+    /// the last is pinned to the member with the same index.
     reached: Vec<Arc<AtomicI64>>,
     /// When set, slow watchers stop pausing.
     hurry: Arc<AtomicBool>,
 }
 
 impl Watchers {
-    /// Starts one watcher at home on each member and one that roams.
+    /// Starts one watcher pinned to each member, and one watcher that moves between members.
     pub(crate) fn start(cluster: &Arc<SimCluster>) -> Self {
         let hurry = Arc::new(AtomicBool::new(false));
         let reached = (0..=cluster.size()).map(|number| {
@@ -44,7 +46,8 @@ impl Watchers {
                 cluster: Arc::clone(cluster),
                 number,
                 home: (number < cluster.size()).then_some(number),
-                // From the first revision; the one that roams, from whenever it begins.
+                // Pinned watchers start at the first revision. The roaming watcher starts at the
+                // revision that is current when it connects.
                 next: if number < cluster.size() { Some(1) } else { None },
                 is_slow: dice.chance(500),
                 fragment: dice.chance(500),
@@ -60,12 +63,13 @@ impl Watchers {
         Self { reached: reached.collect(), hurry }
     }
 
-    /// Makes all watchers read as fast as they can from now on.
+    /// Makes all watchers read as fast as they can.
     pub(crate) fn hurry(&self) {
         self.hurry.store(true, Ordering::Relaxed);
     }
 
-    /// Whether every watcher whose member runs has received all changes up to a revision.
+    /// Returns whether every watcher whose member is running has received all changes up to
+    /// `revision`.
     pub(crate) fn have_all(&self, revision: i64, running: &[usize]) -> bool {
         let roams = self.reached.len() - 1;
         let hears = |number: &usize| *number == roams || running.contains(number);
@@ -73,7 +77,7 @@ impl Watchers {
         reached.all(|reached| reached.load(Ordering::Relaxed) >= revision)
     }
 
-    /// The revision that each watcher has reached.
+    /// Returns the revision that each watcher has reached.
     pub(crate) fn reached(&self) -> Vec<i64> {
         self.reached.iter().map(|reached| reached.load(Ordering::Relaxed)).collect()
     }
@@ -82,14 +86,15 @@ impl Watchers {
 struct SimWatcher {
     cluster: Arc<SimCluster>,
     number: usize,
-    /// The member it watches; none: any.
+    /// The member that this watcher is pinned to, or `None` if it may use any member.
     home: Option<usize>,
-    /// The revision that it must receive next; `None` if not known before the first response.
+    /// The revision that the watcher must receive next. `None` if that revision is unknown until
+    /// the first response.
     next: Option<i64>,
     is_slow: bool,
     fragment: bool,
     prev_kv: bool,
-    /// Fragments of an answer that is not whole yet.
+    /// The events of a fragmented response that is not complete yet.
     pieces: Vec<Event>,
     reached: Arc<AtomicI64>,
     hurry: Arc<AtomicBool>,
@@ -110,9 +115,10 @@ impl SimWatcher {
         }
     }
 
-    /// One stream, until its process dies, history is compacted, or the watcher wants another.
+    /// Runs one watch stream until the process dies, the history is compacted, or the watcher
+    /// decides to reconnect.
     ///
-    /// *Errors*: what is wrong with the responses that it received.
+    /// *Errors*: a description of the first incorrect response.
     async fn watch(&mut self, process: &SimProcess) -> Result<(), String> {
         let (control, requests) = mpsc::unbounded_channel();
         control.send(self.request()).expect("the receiver is here");
@@ -152,7 +158,8 @@ impl SimWatcher {
         }
     }
 
-    /// A stream ended: its member stops, or is still a learner, or something is wrong.
+    /// Handles a stream that ended with an error. The error is expected only if the member is
+    /// stopping or is still a learner.
     async fn ended(&mut self, status: &tonic::Status) -> Result<(), String> {
         let passing = [EtcdError::Stopped, EtcdError::NotSupportedForLearner];
         if passing.iter().all(|error| status.message() != error.message()) {
@@ -179,7 +186,7 @@ impl SimWatcher {
     async fn dawdle(&mut self, control: &mpsc::UnboundedSender<WatchRequest>) {
         if self.dice.chance(100) {
             let ask = RequestUnion::ProgressRequest(WatchProgressRequest {});
-            // A stream that is over takes none.
+            // Sending fails if the stream has ended, which is harmless.
             drop(control.send(WatchRequest { request_union: Some(ask) }));
         }
         if self.is_slow && !self.hurry.load(Ordering::Relaxed) {
@@ -195,7 +202,7 @@ impl SimWatcher {
         }
     }
 
-    /// Takes an answer; false when the stream is over.
+    /// Checks a watch response. Returns false if the stream has ended.
     fn hear(&mut self, process: &SimProcess, answer: WatchResponse) -> Result<bool, String> {
         let revision = answer.header.as_ref().map_or(0, |header| header.revision);
         if answer.canceled {
@@ -236,7 +243,7 @@ impl SimWatcher {
     fn hear_progress(&self, revision: i64) -> Result<bool, String> {
         match self.next {
             Some(next) if revision < next => Ok(true),
-            // A fresh store has no event at its first revision.
+            // A new store has no event at its first revision.
             Some(1) if revision == 1 => Ok(true),
             next => {
                 Err(format!("progress {revision}, but the next revision to be told is {next:?}"))
@@ -248,7 +255,7 @@ impl SimWatcher {
         let revision_of = |event: &Event| event.kv.as_ref().map_or(0, |kv| kv.mod_revision);
         for events in events.chunk_by(|one, other| revision_of(one) == revision_of(other)) {
             let revision = revision_of(&events[0]);
-            // A fresh store is at revision 1, which nothing made.
+            // A new store starts at revision 1, which no write created.
             let next = self.next.map(|next| next.max(2));
             if next != Some(revision) {
                 return Err(format!("told revision {revision}, but {next:?} is next"));
@@ -277,7 +284,7 @@ impl SimWatcher {
             let before = ledger.value(&change.key, revision - 1);
             let previous = event.prev_kv.as_ref().map(|kv| (kv.mod_revision, kv.value.as_ref()));
             let right = before.map(|(at, value)| (at, value.as_bytes()));
-            // The value before may be gone with its revision.
+            // The previous value may have been removed by a compaction.
             if previous != right && !(previous.is_none() && compacted >= revision) {
                 return Err(format!("previous value of {change:?} told as {previous:?}"));
             }

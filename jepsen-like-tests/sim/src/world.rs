@@ -1,4 +1,5 @@
-//! What all parts of a run share: its seed, its trace, its findings, and the one history.
+//! The state shared by all components of a run: the seed, the trace, the findings and the
+//! authoritative history.
 //!
 //! Must not know: members, links.
 
@@ -14,7 +15,7 @@ use crate::ledger::Ledger;
 use crate::random::Dice;
 use crate::trace::Trace;
 
-/// See the module's page.
+/// The state shared by all components of a simulation run.
 pub(crate) struct SimWorld {
     pub(crate) seed: u64,
     pub(crate) canary: Option<Canary>,
@@ -38,17 +39,18 @@ impl SimWorld {
         }
     }
 
-    /// A stream of numbers for the part of this name.
+    /// Returns the random stream for the component called `name`.
     pub(crate) fn dice(&self, name: &str) -> Dice {
         Dice::new(self.seed, name)
     }
 
-    /// Whether this bug is planted.
+    /// Returns whether the given bug is injected in this run.
     pub(crate) fn plants(&self, canary: Canary) -> bool {
         self.canary == Some(canary)
     }
 
-    /// The number of this moment. Virtual time stands still while much happens; moments do not.
+    /// Returns the next value of a logical clock. The logical clock orders events that happen at
+    /// the same virtual time.
     pub(crate) fn moment(&self) -> u64 {
         self.moments.fetch_add(1, Ordering::Relaxed)
     }
@@ -58,13 +60,13 @@ impl SimWorld {
         self.trace.note(what);
     }
 
-    /// Adds a finding, also to the trace.
+    /// Records a finding and adds it to the trace.
     pub(crate) fn found(&self, what: fmt::Arguments<'_>) {
         self.trace.note(format_args!("FOUND {what}"));
         self.findings.add(what);
     }
 
-    /// Adds a finding if there is one.
+    /// Records a finding if `outcome` is an error.
     pub(crate) fn check(&self, who: impl fmt::Display, outcome: Result<(), String>) {
         if let Err(what) = outcome {
             self.found(format_args!("{who}: {what}"));

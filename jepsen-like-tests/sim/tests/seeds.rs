@@ -1,4 +1,4 @@
-//! Whole runs: they pass, they repeat themselves, and what is planted is found.
+//! Tests of complete simulation runs: the runs pass, are reproducible, and detect injected bugs.
 
 use engram_sim::{Canary, Settings, first_difference, run};
 
@@ -24,7 +24,7 @@ fn another_seed_has_another_trace() {
     assert!(first_difference(&first, &second).is_some());
 }
 
-/// Runs seeds until one finds the planted bug; gives what it said.
+/// Runs seeds until a run detects the injected bug, and returns that run's first finding.
 fn caught(canary: Canary, seeds_max: u64) -> String {
     let planted = |seed| Settings { seed, canary: Some(canary), keep_trace: false };
     let found = (1..=seeds_max).find_map(|seed| run(planted(seed)).findings.into_iter().next());

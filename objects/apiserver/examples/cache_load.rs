@@ -1,7 +1,7 @@
-//! What lists of many objects and many watchers cost a watch cache, over a storage in memory:
+//! Measures the cost of large lists and many watchers for a watch cache over in-memory storage:
 //! `cargo run --release -p engram-apiserver --example cache_load`.
 //!
-//! Prints numbers and judges nothing.
+//! The program prints its measurements and does not check them against any limit.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -114,7 +114,7 @@ async fn watchers(storage: &MemoryStorage, cache: &Arc<Cache>, revisions: &mut [
         let value = value(number, "second").into();
         let written = storage.replace(&key(number), revisions[number], value, None).await;
         revisions[number] = done(written.expect("memory does not fail"));
-        // As writes through a log come: a few at a time, not all at once.
+        // Yield regularly, because writes from a replicated log arrive in small batches.
         if change % 10 == 9 {
             tokio::task::yield_now().await;
         }

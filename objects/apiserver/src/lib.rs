@@ -1,8 +1,9 @@
-//! The Kubernetes REST API, served over the etcd service: from any endpoint, or from the store in
-//! the same process.
+//! The Kubernetes REST API, served on top of the etcd API. The store is either a remote endpoint or
+//! runs in the same process.
 //!
-//! A request passes one way: `rest` reads it, `registry` does it by the resource row with the hooks
-//! of its kind, `cache` answers reads, `storage` keeps it. Must not know: how the store works.
+//! A request flows in one direction: `rest` parses it, `registry` executes it using the resource's
+//! definition and the hooks of its kind, `cache` serves reads, and `storage` persists writes. Must
+//! not know: how the store works.
 
 pub mod access;
 mod aggregation;

@@ -1,5 +1,6 @@
-//! Selectors as kube-apiserver 1.37.0 read or refused them: `selectors/observed.json` has texts,
-//! some written for a rule and many at random, each with the message it was refused with, or null.
+//! Compares selector parsing with kube-apiserver 1.37.0. `selectors/observed.json` holds selectors,
+//! some handwritten and many random, each with kube-apiserver's error message, or null if it was
+//! accepted.
 
 use std::collections::BTreeMap;
 
@@ -28,7 +29,7 @@ const POD: FieldLabels = FieldLabels {
     words: UnknownFieldWords::NotSupported,
 };
 
-/// The texts of one list with what was observed of each.
+/// Returns the selectors of one list in the golden file, each with its observed error message.
 fn observed(list: &str) -> Vec<(String, Option<String>)> {
     let file: Value = serde_json::from_str(OBSERVED).expect("the golden file is JSON");
     serde_json::from_value(file[list].clone()).expect("pairs of a text and a message")
@@ -93,7 +94,7 @@ fn unsupported_fields_are_refused_in_the_words_of_their_kind() {
     }
 }
 
-/// Which of the label maps a selector takes.
+/// Returns the names of the sample label maps that a selector matches.
 fn selected(text: &str) -> Vec<&'static str> {
     let selector = LabelSelector::parse(text).expect("a selector");
     let maps = [

@@ -1,5 +1,5 @@
-//! Tables as kube-apiserver 1.37.0 showed them: `tables/observed.json` has, for every kind that it
-//! lists, its columns, and rows of objects that were made for their cells, at a known time.
+//! Compares tables with those of kube-apiserver 1.37.0. For every kind that it lists,
+//! `tables/observed.json` holds the columns, and the rows of sample objects at a known time.
 
 use engram_apiserver::resources::KINDS;
 use engram_apiserver::tables::{Headers, IncludeObject, Printer, table};

@@ -10,20 +10,20 @@ pub struct Bindings<'a> {
 }
 
 impl<'a> Bindings<'a> {
-    /// No variables.
+    /// Creates an empty set of bindings.
     #[must_use]
     pub fn new() -> Bindings<'a> {
         Bindings::default()
     }
 
-    /// Gives a variable a value.
+    /// Binds a variable to a value.
     #[must_use]
     pub fn value(mut self, name: &'a str, value: Value<'a>) -> Bindings<'a> {
         self.values.push((name, value));
         self
     }
 
-    /// Gives a variable a JSON value, which is read by its shape where it lies.
+    /// Binds a variable to a JSON value, which is read in place according to its shape.
     #[must_use]
     pub fn json(
         self,

@@ -1,7 +1,7 @@
-//! The type checker: which type each node has, which overload each call means, and which names are
-//! variables, types or functions.
+//! The type checker. It infers the type of each node, resolves the overloads of each call, and
+//! resolves names to variables, types or functions.
 //!
-//! *Source*: `checker/checker.go` of cel-go; the messages are those.
+//! *Source*: `checker/checker.go` of cel-go, including the error messages.
 
 pub(crate) mod functions;
 pub(crate) mod literals;
@@ -17,27 +17,27 @@ use crate::types::{Type, shown_signature};
 use functions::{Function, Overload};
 use unify::{Substitutions, most_general};
 
-/// A tree whose names are resolved, with what the checker knows of its nodes.
+/// A syntax tree with resolved names, and the type and reference of each node.
 #[derive(Clone, Debug)]
 pub(crate) struct CheckedTree {
     pub(crate) root: Expr,
-    /// By node id.
+    /// The type of each node, indexed by node ID.
     pub(crate) types: Vec<Type>,
-    /// By node id.
+    /// The resolved reference of each node, indexed by node ID.
     pub(crate) references: Vec<Reference>,
 }
 
-/// What a name or a call means.
+/// The declaration that a name or a call resolves to.
 #[derive(Clone, Debug, Default)]
 pub(crate) enum Reference {
-    /// Nothing: the node is not a name.
+    /// The node is neither a name nor a call.
     #[default]
     None,
-    /// A variable, by the name in the tree.
+    /// The node refers to the variable whose name it holds.
     Variable,
-    /// A type by its name: the value of `int` in `type(x) == int`.
+    /// The node names a type, such as `int` in `type(x) == int`.
     TypeName(Type),
-    /// The overloads that fit what is known of the arguments; at least one.
+    /// The node is a call. Holds the overloads (at least one) that match the known argument types.
     Overloads(Vec<&'static Overload>),
 }
 
@@ -54,7 +54,7 @@ impl CheckedTree {
     }
 }
 
-/// Checks a tree against the declarations; all problems are given, not the first alone.
+/// Type-checks a tree against the declarations. Returns all errors, not only the first.
 pub(crate) fn check(
     parsed: &ParsedExpression,
     environment: &Environment,
@@ -121,7 +121,7 @@ impl Checker<'_> {
         self.locals.iter().rev().find(|(local, _)| local == name).map(|(_, of_type)| of_type)
     }
 
-    /// A variable that the environment declares, or a type.
+    /// Resolves a name to a variable that the environment declares, or to a type.
     fn global(&self, name: &str) -> Option<(Type, Reference)> {
         let name = name.trim_start_matches('.');
         if let Some(of_type) = self.environment.variables.get(name) {
@@ -164,7 +164,7 @@ impl Checker<'_> {
         if *test_only { Type::Bool } else { self.open.apply(&found, false) }
     }
 
-    /// The global that a dotted name spells, where its first part is not a local variable.
+    /// Resolves a dotted name to a global, unless its first part is a local variable.
     fn qualified_ident(&self, expr: &Expr) -> Option<(String, Type, Reference)> {
         let name = expr.qualified_name()?;
         let first = name.split('.').next()?;
@@ -231,7 +231,7 @@ impl Checker<'_> {
         }
     }
 
-    /// `&&` and `||`: what is wrong is the term, not the operator.
+    /// Checks `&&` and `||`. A type error is reported at the operand, not at the operator.
     fn logic(&mut self, id: Id, terms: &[Expr], types: &[Type]) -> Type {
         let problems = self.problems.len();
         for (term, of_type) in terms.iter().zip(types) {
@@ -246,7 +246,7 @@ impl Checker<'_> {
         Type::Bool
     }
 
-    /// `operand.?field`.
+    /// Checks an optional field selection, `operand.?field`.
     fn optional_field(&mut self, id: Id, call: &mut CallExpr) -> Type {
         let [operand, field] = call.args.as_mut_slice() else { return Type::Error };
         self.check(field);
@@ -257,7 +257,7 @@ impl Checker<'_> {
         self.open.apply(&found, false)
     }
 
-    /// Which overloads fit the arguments, and the type that they agree on.
+    /// Records the overloads that match the arguments, and returns their common result type.
     fn overload(
         &mut self,
         id: Id,
@@ -314,7 +314,8 @@ impl Checker<'_> {
         Type::map(keys, values)
     }
 
-    /// The type of an element; an optional one must be an optional value.
+    /// Checks an element of a literal and returns its type. An element marked optional must have an
+    /// optional type.
     fn value(&mut self, value: &mut Expr, optional: bool) -> Type {
         let of_type = self.check(value);
         if !optional {
@@ -332,12 +333,12 @@ impl Checker<'_> {
         self.report(id, format!("expected type '{wanted}' but found '{given}'"))
     }
 
-    /// The type of all elements so far.
+    /// Returns the common type of the previous elements and the next element.
     fn join(&mut self, so_far: Option<Type>, next: Type) -> Type {
         match so_far {
             None => next,
             Some(so_far) if self.open.assign(&so_far, &next) => most_general(so_far, next),
-            // A mixed list is refused later, when the types of all are known.
+            // A list with mixed element types is rejected later, when all types are known.
             Some(_) => Type::Dyn,
         }
     }
@@ -392,7 +393,7 @@ impl Checker<'_> {
         }
     }
 
-    /// The types of a loop's variables: element, index and element, key, or key and value.
+    /// Returns the types of a loop's variables: element, index and element, key, or key and value.
     fn loop_variables(&mut self, fold: &Comprehension, range: &Type) -> (Type, Type) {
         match range {
             Type::List(element) if fold.second.is_some() => (Type::Int, (**element).clone()),

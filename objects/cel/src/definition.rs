@@ -1,8 +1,8 @@
-//! The rules of custom resources: `x-kubernetes-validations` at every level of a schema, checked
-//! when the definition is written and evaluated when an object is.
+//! Validation rules of custom resources: `x-kubernetes-validations` at every level of a schema.
+//! They are checked when the CRD is written and evaluated when an object is written.
 //!
 //! *Source*: `pkg/apiserver/schema/cel` and `pkg/apis/apiextensions/validation` of
-//! k8s.io/apiextensions-apiserver. Must not know: definitions, versions, or how a refusal is sent.
+//! k8s.io/apiextensions-apiserver. Must not know: CRDs, versions, or how a rejection is sent.
 
 mod check;
 mod evaluate;
@@ -22,23 +22,24 @@ use crate::types::Type;
 pub use check::check_rules;
 pub use fault::{FaultReason, FaultValue, RuleFault};
 
-/// The compiled rules of a schema, those of its parts included.
+/// The compiled rules of a schema, including the rules of all nested schemas.
 #[derive(Debug)]
 pub struct SchemaRules {
     root: RuleNode,
 }
 
-/// A part of the schema that has rules, or whose parts have.
+/// A schema node that has rules, or has descendants with rules.
 #[derive(Debug)]
 struct RuleNode {
-    /// `type`, as the schema says it.
+    /// The `type` that the schema declares for this node.
     kind: String,
     shape: Option<Arc<Shape>>,
     rules: Vec<CompiledRule>,
-    /// The first rule of this part that does not compile.
+    /// The error of the first rule on this node that does not compile.
     error: Option<RuleCompileError>,
     items: Option<Box<RuleNode>>,
-    /// The keys by which elements of the list are the same, empty where nothing says so.
+    /// The key fields that identify a list's elements across updates; empty unless the list type is
+    /// `map`.
     item_keys: Vec<String>,
     values: Option<Box<RuleNode>>,
     properties: BTreeMap<String, RuleNode>,
@@ -49,26 +50,28 @@ struct RuleNode {
 #[error("rule compile error: {0}")]
 struct RuleCompileError(String);
 
-/// One rule.
+/// One compiled validation rule.
 #[derive(Debug)]
 struct CompiledRule {
     program: Program,
-    /// The rule as errors name it: its message, or else its text.
+    /// The rule's name in errors: its message if it has one, otherwise its source text.
     name: String,
-    /// What is said of an object that breaks it.
+    /// The error message for an object that violates the rule.
     message: String,
     message_program: Option<Program>,
     reason: FaultReason,
-    /// The field below the part that is to blame, empty for the part itself.
+    /// The path, relative to this node, at which a violation is reported; empty for the node
+    /// itself.
     field_path: String,
-    /// Whether it is evaluated without an old value too.
+    /// Whether a rule that uses `oldSelf` is also evaluated when there is no old value.
     optional_old: bool,
     uses_old: bool,
 }
 
 impl SchemaRules {
     /// Compiles the rules of an `openAPIV3Schema`, if it has any. Another server may have stored a
-    /// rule that [`check_rules`] rejects. No change to that rule's part is then valid.
+    /// rule that [`check_rules`] rejects. In that case, every change to the field that has the rule
+    /// is rejected.
     #[must_use]
     pub fn compile(schema: &Json) -> Option<SchemaRules> {
         RuleNode::compile(schema, true).map(|root| SchemaRules { root })
@@ -150,8 +153,8 @@ impl CompiledRule {
     }
 }
 
-/// The declarations of `self` and `oldSelf` for all rules of one part of a schema. They are shared,
-/// because building them takes time in proportion to the part's size.
+/// The declarations of `self` and `oldSelf` for all rules of one schema node. They are shared,
+/// because building them takes time in proportion to the node's size.
 struct RuleEnvironments {
     shape: Arc<Shape>,
     required_old: Environment,
@@ -181,7 +184,7 @@ fn text<'j>(json: &'j Json, name: &str) -> &'j str {
     json.get(name).and_then(Json::as_str).unwrap_or_default()
 }
 
-/// The rules of this part itself, those without a text left out.
+/// Returns the rules of this schema node itself, skipping rules with an empty expression.
 fn rules(schema: &Json) -> Vec<&Json> {
     let rules = schema.get("x-kubernetes-validations").and_then(Json::as_array);
     rules.into_iter().flatten().filter(|rule| !text(rule, "rule").trim().is_empty()).collect()

@@ -9,10 +9,10 @@ use crate::value::extension::{ExtensionValue, semver};
 use crate::value::{Entries, Key};
 use crate::{Environment, Map, Shape, Value};
 
-/// Attributes or capacities by their names, which may begin with a domain and a slash.
+/// The attributes or capacities of a device, by name. A name may begin with a domain and a slash.
 pub type DeviceFields<'n> = Vec<(&'n str, Value<'static>)>;
 
-/// What selectors of devices are compiled with.
+/// Returns the environment in which device selectors are compiled.
 #[must_use]
 pub fn environment() -> Environment {
     let by_domain = || Shape::map(Shape::map(Shape::any(), 32), 32);
@@ -26,7 +26,7 @@ pub fn environment() -> Environment {
     Environment::new().variable("device", &shape).with_bindings()
 }
 
-/// The value of `device`. A name without a domain belongs to the driver's.
+/// Builds the value of `device`. A name without a domain belongs to the driver's domain.
 #[must_use]
 pub fn value(
     driver: &str,
@@ -53,13 +53,13 @@ pub fn value(
     map(fields, None)
 }
 
-/// A quantity; `None` if the text is invalid.
+/// Parses a quantity into a CEL value; `None` if the text is invalid.
 #[must_use]
 pub fn quantity(text: &str) -> Option<Value<'static>> {
     Some(Value::Extended(ExtensionValue::Quantity(Arc::new(Quantity::parse(text).ok()?))))
 }
 
-/// A semantic version; `None` if the text is invalid.
+/// Parses a semantic version into a CEL value; `None` if the text is invalid.
 #[must_use]
 pub fn version(text: &str) -> Option<Value<'static>> {
     Some(Value::Extended(ExtensionValue::Semver(Arc::new(semver::parse(text).ok()?))))

@@ -1,4 +1,5 @@
-//! What an expression may name: variables with their types, and the objects that these are made of.
+//! The declarations that an expression can use: variables, their types, and the object types that
+//! they contain.
 
 use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
@@ -18,9 +19,9 @@ pub(crate) const OBJECT: &str = "Object";
 #[derive(Clone, Debug, Default)]
 pub struct Environment {
     pub(crate) variables: BTreeMap<String, Type>,
-    /// What the objects are made of that variables have, by the names of their types.
+    /// The shapes of the object types that occur in variables, by type name.
     pub(crate) objects: HashMap<Arc<str>, Arc<ObjectShape>>,
-    /// What sizes are estimated by: the shape of `self`.
+    /// The shape from which the cost estimator takes sizes: the shape of `self`.
     pub(crate) sizes: Option<Arc<Shape>>,
     pub(crate) binds: bool,
     /// Whether `jsonpatch.escapeKey`, `JSONPatch` and `Object` exist, as in mutating policies.
@@ -30,7 +31,8 @@ pub struct Environment {
 }
 
 impl Environment {
-    /// No variables; the functions and macros that Kubernetes 1.37 gives every expression.
+    /// Creates an environment without variables, with the functions and macros that Kubernetes 1.37
+    /// gives every expression.
     #[must_use]
     pub fn new() -> Environment {
         Environment::default()
@@ -48,32 +50,32 @@ impl Environment {
         self.variable_of_type(name, Type::optional(shape.cel_type()), shape)
     }
 
-    /// Declares a variable whose values the caller makes: the authorizer, say.
+    /// Declares a variable whose values the caller constructs, such as the authorizer.
     #[must_use]
     pub fn value_variable(self, name: &str, of_type: Type) -> Environment {
         self.variable_of_type(name, of_type, &Shape::any())
     }
 
-    /// Estimates sizes by this shape, as Kubernetes does by that of `self`.
+    /// Sets the shape from which sizes are estimated. Kubernetes uses the shape of `self`.
     #[must_use]
     pub fn sized_by(mut self, shape: &Arc<Shape>) -> Environment {
         self.sizes = Some(shape.clone());
         self
     }
 
-    /// Adds the macro `cel.bind`, which selectors of devices have.
+    /// Adds the macro `cel.bind`, which device selectors can use.
     #[must_use]
     pub fn with_bindings(mut self) -> Environment {
         self.binds = true;
         self
     }
 
-    /// Whether expressions may name this type and make objects of it.
+    /// Returns whether expressions may name and construct this type.
     pub(crate) fn has_named_type(&self, name: &str) -> bool {
         self.patches && (name == JSON_PATCH || is_object_part(name))
     }
 
-    /// The type of an object's field; `None` if it has no such field.
+    /// Returns the type of an object's field; `None` if it has no such field.
     pub(crate) fn field_type(&self, object: &str, field: &str) -> Option<Type> {
         if let Some(known) = self.objects.get(object) {
             return known.field(field).map(|found| found.shape.cel_type());
@@ -103,7 +105,8 @@ impl Environment {
     }
 }
 
-/// Whether a type is `Object` or a part of it, such as `Object.spec`. These have any field.
+/// Returns whether a type is `Object` or one of its nested types, such as `Object.spec`. These
+/// types accept any field.
 pub(crate) fn is_object_part(name: &str) -> bool {
     name.split('.').next() == Some(OBJECT)
 }

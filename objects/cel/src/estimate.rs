@@ -1,7 +1,7 @@
-//! What an expression may cost at most, by the sizes that the schema allows, before it runs.
+//! Estimates an expression's cost before it runs, from the sizes that the schema allows.
 //!
-//! *Source*: `checker/cost.go` of cel-go. A definition is refused by these numbers, so they are the
-//! same, also where the original is rough.
+//! *Source*: `checker/cost.go` of cel-go. These estimates decide whether a CRD is rejected, so they
+//! match cel-go's exactly, even where cel-go is imprecise.
 
 mod calls;
 mod size;
@@ -15,21 +15,21 @@ use crate::types::Type;
 use size::EntrySizes;
 pub use size::Range;
 
-/// A step into a value.
+/// A step from a value to one of its fields, elements, keys or indexes.
 enum Into<'s> {
     Field(&'s str),
     Element,
     Key,
-    /// The number of a list's element.
+    /// The index of a list element.
     Index,
 }
 
-/// What is known of where a value comes from.
+/// The origin of a value, which determines what is known about its size.
 #[derive(Clone, Copy, Debug)]
 enum ValueOrigin<'s> {
-    /// It was made by the expression.
+    /// The expression computed the value.
     Made,
-    /// It was given, with this shape where the schema has one.
+    /// The value comes from an input variable. Holds its shape, if the schema has one.
     Given(Option<&'s Shape>),
 }
 
@@ -45,13 +45,13 @@ struct Estimator<'s> {
     checked: &'s CheckedTree,
     root: Option<&'s Shape>,
     locals: Vec<Local<'s>>,
-    // By node id.
+    // These three vectors are indexed by node ID.
     places: Vec<ValueOrigin<'s>>,
     sizes: Vec<Option<Range>>,
     entries: Vec<Option<EntrySizes>>,
 }
 
-/// The least and the most that the expression costs.
+/// Returns the minimum and maximum cost of the expression.
 pub(crate) fn estimate(checked: &CheckedTree, environment: &Environment) -> Range {
     let nodes = checked.types.len();
     let mut estimator = Estimator {
@@ -117,7 +117,7 @@ impl<'s> Estimator<'s> {
         parts.iter().fold(Range::fixed(0), |sum, part| sum + self.cost(part))
     }
 
-    /// The sizes that any of the elements may have.
+    /// Returns the range that covers the sizes of all the elements.
     fn union(&mut self, elements: &[&'s Expr]) -> Range {
         let sizes = elements.iter().map(|element| self.size_or_any(element));
         let sizes: Vec<Range> = sizes.collect();
@@ -137,8 +137,8 @@ impl<'s> Estimator<'s> {
         self.places[expr.id as usize]
     }
 
-    /// Where a part of a value is. What is within a made value counts as the whole that is checked:
-    /// the original takes the first name of a path for the variable, whatever it is.
+    /// Returns the origin of a field, element or key of a value. Anything inside a computed value
+    /// gets the root shape, because cel-go treats the first name of any path as the root variable.
     fn within(&self, place: ValueOrigin<'s>, part: &Into<'_>) -> ValueOrigin<'s> {
         let shape = match place {
             ValueOrigin::Made => return ValueOrigin::Given(self.root),
@@ -158,7 +158,7 @@ impl<'s> Estimator<'s> {
         self.size(expr).unwrap_or(Range::ANY)
     }
 
-    /// The size that a value may have, none where nothing is known.
+    /// Returns the possible size of a value, or `None` if it is unknown.
     fn size(&mut self, expr: &'s Expr) -> Option<Range> {
         let id = expr.id as usize;
         if let Some(size) = self.sizes[id].or_else(|| size::of_literal(expr)) {
@@ -229,7 +229,7 @@ impl<'s> Estimator<'s> {
         cost + rounds * round
     }
 
-    /// The variables of a loop: the element or the key, or both.
+    /// Declares the variables of a loop: the element or the key, or both.
     fn name_elements(&mut self, fold: &'s Comprehension) {
         let (place, entry) = (self.place(&fold.range), self.entry(&fold.range));
         let in_list = match entry {
@@ -286,7 +286,7 @@ fn size_of_place(place: ValueOrigin<'_>) -> Option<Range> {
     }
 }
 
-/// The integer that an argument is, if it is one.
+/// Returns the value of an argument that is an integer literal.
 fn constant_int(expr: &Expr) -> Option<i64> {
     match expr.kind {
         ExprKind::Literal(Literal::Int(value)) => Some(value),

@@ -1,7 +1,7 @@
-//! The functions: the standard ones of the language and those that Kubernetes adds.
+//! The function library: CEL's standard functions and the functions that Kubernetes adds.
 //!
-//! Invariant: a function looks at the values that it is given, not at what the checker promised:
-//! `dyn` arguments come unchecked, and then the answer is `no such overload`.
+//! Invariant: a function checks the values that it receives and does not rely on the type checker.
+//! `dyn` arguments arrive unchecked, and a wrong type returns `no such overload`.
 
 mod address;
 pub mod authorizer;
@@ -24,12 +24,12 @@ use std::sync::{Arc, LazyLock};
 
 use crate::value::{EvalResult, Failure, List, Text, Value};
 
-/// What a function is called with; a method's target comes first.
+/// The arguments of a function call. A method's receiver comes first.
 pub(crate) struct Arguments<'v, 'a> {
     pub(crate) values: &'v [Value<'a>],
-    /// The pattern where it is a constant.
+    /// The precompiled regular expression, if the pattern argument is a constant.
     pub(crate) pattern: Option<&'v values::regex::Regex>,
-    /// The overload where the checker found exactly one, else empty.
+    /// The overload ID if the checker found exactly one overload, otherwise empty.
     pub(crate) overload: &'static str,
 }
 
@@ -39,10 +39,10 @@ impl<'v, 'a> From<&'v [Value<'a>]> for Arguments<'v, 'a> {
     }
 }
 
-/// What a function does.
+/// The implementation of a library function.
 pub(crate) type Function = for<'v, 'a> fn(&Arguments<'v, 'a>) -> EvalResult<'a>;
 
-/// Functions by their names, as each file lists them.
+/// A table of functions by name. Each library module has one.
 pub(crate) type Functions = &'static [(&'static str, Function)];
 
 static FUNCTIONS: LazyLock<HashMap<&'static str, Function>> = LazyLock::new(|| {
@@ -66,13 +66,13 @@ static FUNCTIONS: LazyLock<HashMap<&'static str, Function>> = LazyLock::new(|| {
     libraries.into_iter().flatten().copied().collect()
 });
 
-/// The function of this name, with the name as it lives on.
+/// Looks up a function by name, and returns it with the `'static` copy of its name.
 pub(crate) fn function(name: &str) -> Option<(&'static str, Function)> {
     FUNCTIONS.get_key_value(name).map(|(name, function)| (*name, *function))
 }
 
 impl<'v, 'a> Arguments<'v, 'a> {
-    /// How many there are.
+    /// Returns the number of arguments.
     fn len(&self) -> usize {
         self.values.len()
     }
@@ -103,7 +103,7 @@ impl<'v, 'a> Arguments<'v, 'a> {
     }
 }
 
-/// An optional value.
+/// Wraps an `Option` as a CEL optional value.
 fn optional(value: Option<Value<'_>>) -> Value<'_> {
     Value::Optional(value.map(Arc::new))
 }

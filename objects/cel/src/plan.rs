@@ -1,8 +1,8 @@
-//! What is done when an expression is evaluated: the checked tree with names resolved to places,
-//! constants computed and patterns compiled.
+//! The evaluation plan: the checked tree with variables resolved to slots, constants folded and
+//! regular expressions compiled.
 //!
-//! *Source*: `interpreter/planner.go` and `decorators.go` of cel-go. What is constant there costs
-//! nothing there; it is the same here.
+//! *Source*: `interpreter/planner.go` and `decorators.go` of cel-go. As in cel-go, a folded
+//! constant costs nothing at run time.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -15,49 +15,50 @@ use crate::syntax::tree::{ACCUMULATOR, CallExpr, Comprehension, Expr, ExprKind, 
 use crate::value::build::{element_value, insert_entry};
 use crate::value::{Entries, Key, Map, Value, explained};
 
-/// A step of the evaluation.
+/// A node of the evaluation plan.
 #[derive(Debug)]
 pub(crate) enum PlanNode {
     Constant(Value<'static>),
     Attribute(Box<Attribute>),
     And(Box<[PlanNode; 2]>),
     Or(Box<[PlanNode; 2]>),
-    /// `==`, or `!=`.
+    /// An equality test: `==` if the flag is true, otherwise `!=`.
     Equals(Box<[PlanNode; 2]>, bool),
     Call(Box<CallNode>),
-    /// `x in [1, 2, 3]` with constants only.
+    /// A membership test against a list of constants, such as `x in [1, 2, 3]`.
     Member(Box<PlanNode>, BTreeSet<Key<'static>>),
     List(Vec<(PlanNode, bool)>),
     Map(Vec<(PlanNode, PlanNode, bool)>),
     Object(Arc<str>, Vec<(String, PlanNode, bool)>),
     Fold(Box<Fold>),
-    /// `optional.or(optional)`, or with false `optional.orValue(value)`: the second only if needed.
+    /// `optional.or(optional)` if the flag is true, otherwise `optional.orValue(value)`. The second
+    /// operand is evaluated only if needed.
     OrElse(Box<[PlanNode; 2]>, bool),
-    /// A value with a name: `cel.bind`. It is computed when the name is first used.
+    /// A `cel.bind` binding. The bound value is computed when its name is first used.
     Bind(Box<[PlanNode; 2]>),
 }
 
-/// A variable or another value with the fields and elements that are taken of it.
+/// A variable or other value, followed by a chain of field and index accesses.
 #[derive(Debug)]
 pub(crate) struct Attribute {
     pub(crate) root: Root,
     pub(crate) steps: Vec<AccessStep>,
-    /// Whether only the presence of the last step is asked for.
+    /// Whether this is a presence test (`has`) of the last step.
     pub(crate) test_only: bool,
 }
 
-/// What an attribute starts from.
+/// The value at which an attribute's access chain starts.
 #[derive(Debug)]
 pub(crate) enum Root {
     Global(String),
-    /// A variable of a comprehension, by its place.
+    /// A comprehension variable, identified by its slot among the locals.
     Local(usize),
     Value(PlanNode),
-    /// `condition ? one : other`.
+    /// A conditional expression: `condition ? one : other`.
     Choice(Box<(PlanNode, Attribute, Attribute)>),
 }
 
-/// One field or element.
+/// One field selection or index access.
 #[derive(Debug)]
 pub(crate) struct AccessStep {
     pub(crate) key: StepKey,
@@ -74,7 +75,8 @@ pub(crate) enum StepKey {
 pub(crate) struct CallNode {
     pub(crate) function: Function,
     pub(crate) name: &'static str,
-    /// The overload where the checker found exactly one: costs are by it.
+    /// The overload ID if the checker found exactly one overload. It determines the cost of the
+    /// call.
     pub(crate) overload: &'static str,
     pub(crate) args: Vec<PlanNode>,
     pub(crate) pattern: Option<Regex>,
@@ -92,7 +94,7 @@ pub(crate) struct Fold {
     pub(crate) result: PlanNode,
 }
 
-/// A constant that cannot be computed: `int('a')`.
+/// The error for a constant that cannot be computed, such as `int('a')`.
 #[derive(Debug)]
 pub(crate) struct PlanError {
     pub(crate) message: String,
@@ -100,7 +102,7 @@ pub(crate) struct PlanError {
 
 type PlanResult<T> = Result<T, PlanError>;
 
-/// Plans a checked tree.
+/// Builds the evaluation plan for a checked tree.
 pub(crate) fn plan(checked: &CheckedTree) -> PlanResult<PlanNode> {
     Planner { checked, locals: Vec::new() }.node(&checked.root)
 }
@@ -166,7 +168,7 @@ impl Planner<'_> {
         PlanNode::Attribute(Box::new(Attribute { root, steps: Vec::new(), test_only: false }))
     }
 
-    /// The node as something that fields can be taken of.
+    /// Plans an expression as an attribute, to which access steps can be appended.
     fn attribute(&mut self, expr: &Expr) -> PlanResult<Attribute> {
         self.node(expr).map(into_attribute)
     }
@@ -252,7 +254,7 @@ fn choice(args: Vec<PlanNode>) -> PlanResult<PlanNode> {
     Ok(PlanNode::Attribute(Box::new(Attribute { root, steps: Vec::new(), test_only: false })))
 }
 
-/// `operand[index]`, `operand[?index]` and `operand.?field`.
+/// Plans `operand[index]`, `operand[?index]` and `operand.?field`.
 fn taken(args: Vec<PlanNode>, optional: bool) -> PlanResult<PlanNode> {
     let [operand, index] = *two(args)?;
     let mut attribute = into_attribute(operand);
@@ -276,7 +278,7 @@ fn constant(literal: &Literal) -> Value<'static> {
     }
 }
 
-/// A list or a map of constants is a constant.
+/// Folds a list or map literal into a constant if all its elements are constants.
 fn folded(node: PlanNode) -> PlanNode {
     let is_constant = |node: &PlanNode| matches!(node, PlanNode::Constant(_));
     let constant = match &node {
@@ -288,7 +290,7 @@ fn folded(node: PlanNode) -> PlanNode {
     value.map_or(node, PlanNode::Constant)
 }
 
-/// `x in [...]` as a set, where the list has constants that can be keys.
+/// Plans `x in [...]` as a set lookup, if all list elements are constants that can be map keys.
 fn member_of_constants(args: &mut Vec<PlanNode>) -> Option<PlanNode> {
     let [_, PlanNode::Constant(Value::List(list))] = args.as_slice() else { return None };
     let set: Option<BTreeSet<Key<'static>>> =
@@ -297,7 +299,7 @@ fn member_of_constants(args: &mut Vec<PlanNode>) -> Option<PlanNode> {
     Some(PlanNode::Member(Box::new(args.remove(0)), set))
 }
 
-/// The value of a list or a map of constants, none where it has an error.
+/// Evaluates a list or map literal of constants. Returns `None` if that fails.
 fn constant_value(node: &PlanNode) -> Option<Value<'static>> {
     match node {
         PlanNode::List(elements) => {
@@ -322,7 +324,8 @@ fn constant_value(node: &PlanNode) -> Option<Value<'static>> {
     }
 }
 
-/// The pattern of a call where it is a constant: compiled once, not for every evaluation.
+/// Compiles the pattern of a call if it is a constant, so that it is not compiled for every
+/// evaluation.
 fn constant_pattern(function: &str, args: &[PlanNode]) -> Option<Result<Regex, RegexError>> {
     match args.get(1) {
         Some(PlanNode::Constant(Value::String(pattern)))

@@ -11,17 +11,17 @@ use crate::syntax::tree::{Expr, ExprKind};
 use crate::types::Type;
 use crate::value::{Failure, Value};
 
-/// An expression that was compiled: it can be evaluated by many threads at once.
+/// A compiled expression. Many threads can evaluate it at once.
 #[derive(Debug)]
 pub struct Program {
     pub(crate) plan: PlanNode,
     result: Type,
     cost: Range,
-    /// The variables that it names.
+    /// The names of the variables that the expression uses.
     variables: Vec<String>,
 }
 
-/// What came out of an evaluation.
+/// The result and the cost of an evaluation.
 #[derive(Clone, Debug)]
 pub struct Evaluation<'a> {
     /// The value, or why the evaluation failed.
@@ -33,7 +33,7 @@ pub struct Evaluation<'a> {
 impl Program {
     /// Parses, checks and plans an expression.
     ///
-    /// *Errors*: everything that is wrong with it, as cel-go shows it.
+    /// *Errors*: all problems in the expression, formatted as cel-go formats them.
     pub fn compile(text: &str, environment: &Environment) -> Result<Program, CompileError> {
         let parsed = parse(text, environment.binds)?;
         let checked =
@@ -44,25 +44,26 @@ impl Program {
         Ok(Program { plan, result, cost, variables: variables(&checked) })
     }
 
-    /// The type of its value.
+    /// Returns the type of the expression's result.
     #[must_use]
     pub fn result_type(&self) -> &Type {
         &self.result
     }
 
-    /// What it may cost at least and at most, by the sizes that the environment knows.
+    /// Returns the estimated minimum and maximum cost, based on the sizes declared in the
+    /// environment.
     #[must_use]
     pub fn cost_estimate(&self) -> Range {
         self.cost
     }
 
-    /// Whether it names the variable.
+    /// Returns whether the expression refers to the variable.
     #[must_use]
     pub fn uses(&self, variable: &str) -> bool {
         self.variables.iter().any(|known| known == variable)
     }
 
-    /// Evaluates it, and stops when that has cost more than `cost_max`.
+    /// Evaluates the expression, and stops once its cost exceeds `cost_max`.
     ///
     /// *Units*: cost as Kubernetes counts it; see [`crate::limits`].
     #[must_use]

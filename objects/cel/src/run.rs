@@ -13,22 +13,23 @@ use crate::plan::{CallNode, Fold, PlanNode};
 use crate::value::build::{element_value, insert_entry, with_entries};
 use crate::value::{Entries, EvalResult, Failure, Key, Map, Text, Value, equal, explained};
 
-/// Returns the variables of an admission policy as a map: with the named one, or with all.
+/// A callback that returns an admission policy's variables as a map: only the named variable, or
+/// all of them.
 pub(crate) type VariableLookup<'a, 'b> = &'b dyn Fn(Option<&str>) -> EvalResult<'a>;
 
-/// One evaluation.
+/// The state of one evaluation.
 pub(crate) struct Run<'a, 'b> {
     bindings: &'b Bindings<'a>,
     lookup: Option<VariableLookup<'a, 'b>>,
-    /// The variables of the comprehensions around the step, by their places.
+    /// The variables of the enclosing comprehensions, indexed by slot.
     locals: Vec<Local<'a>>,
     cost: u64,
     cost_max: u64,
 }
 
-/// What a local variable has.
+/// The state of a local variable.
 enum Local<'a> {
-    /// A value, or the error that a loop has met so far: a later element may make up for it.
+    /// A value, or an error that a loop has hit so far and that a later element may still absorb.
     Known(EvalResult<'a>),
     /// A lazy value that has not been evaluated yet.
     Waiting(&'a PlanNode),
@@ -78,7 +79,8 @@ impl<'a> Run<'a, '_> {
         }
     }
 
-    /// `&&` and `||`: one side may decide alone, and then an error of the other does not matter.
+    /// Evaluates `&&` and `||`. If one operand decides the result, an error in the other is
+    /// ignored.
     fn logic(&mut self, terms: &'a [PlanNode; 2], decisive: bool) -> EvalResult<'a> {
         let mut failure = None;
         for term in terms {
@@ -110,8 +112,8 @@ impl<'a> Run<'a, '_> {
         }
     }
 
-    /// An argument, whose error does not end the call before the others are looked at; only a spent
-    /// budget does.
+    /// Evaluates an argument. An ordinary error is returned as the inner result, so that the other
+    /// arguments are still evaluated; only an exhausted budget aborts the call.
     fn arg(&mut self, node: &'a PlanNode) -> Result<EvalResult<'a>, Failure> {
         match self.node(node) {
             Err(Failure::TooExpensive) => Err(Failure::TooExpensive),
@@ -156,8 +158,8 @@ impl<'a> Run<'a, '_> {
         outcome
     }
 
-    /// A call on the accumulator. The loop gives its own hold on it away, so that it can grow in
-    /// place instead of being copied for each element.
+    /// Evaluates a call on a loop's accumulator. The loop releases its own reference, so that the
+    /// accumulator grows in place instead of being copied for each element.
     fn grown(&mut self, call: &CallNode, mut values: Vec<Value<'a>>) -> EvalResult<'a> {
         let has_parts =
             |local: &Local<'a>| matches!(local, Local::Known(Ok(Value::List(_) | Value::Map(_))));
@@ -275,7 +277,7 @@ impl<'a> Run<'a, '_> {
         Ok(Value::Null)
     }
 
-    /// One round of a loop; false where it was the last.
+    /// Runs one iteration of a loop. Returns false if the loop must stop.
     fn element(
         &mut self,
         fold: &'a Fold,
@@ -302,7 +304,7 @@ impl<'a> Run<'a, '_> {
     }
 }
 
-/// What cel-go calls a value that it cannot loop over.
+/// Returns cel-go's Go type name for a value that cannot be iterated.
 fn go_name(value: &Value<'_>) -> &'static str {
     match value {
         Value::Null => "types.Null",

@@ -1,7 +1,8 @@
-//! The shape of a JSON value, from its schema: its CEL type, how to read it, and its maximum size.
+//! The shape of a JSON value, derived from its schema: its CEL type, how to read it, and its
+//! maximum size.
 //!
 //! *Source*: `pkg/cel/types.go` and `pkg/cel/common/schemas.go` of k8s.io/apiserver. Sizes decide
-//! which rules a definition may have, so they are computed in the same way, oddities included.
+//! which rules a CRD may have, so they are computed exactly as upstream does, quirks included.
 
 mod schema;
 
@@ -12,37 +13,37 @@ use crate::types::Type;
 
 pub use schema::field_name;
 
-/// The shape of a JSON value.
+/// The CEL type and size limits of a JSON value.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Shape {
     pub(crate) kind: ShapeKind,
-    /// The most characters, elements or entries that it may have; 0 where that says nothing.
+    /// The maximum number of characters, elements or entries; 0 if not applicable.
     pub(crate) elements_max: u64,
-    /// The fewest bytes that it may take as JSON.
+    /// The minimum size of the value as JSON, in bytes.
     pub(crate) bytes_min: u64,
     pub(crate) fit: Fit,
 }
 
-/// Whether a value that does not have its shape is an error.
+/// Whether a value that does not match its shape is an error.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Fit {
-    /// It is not: the shape comes from no schema.
+    /// A mismatch is not an error, because the shape does not come from a schema.
     Unchecked,
-    /// It is, unless it is null.
+    /// A mismatch is an error, but null is allowed.
     Nullable,
     Exact,
 }
 
-/// What a shape is.
+/// The kind of value that a shape describes.
 #[derive(Clone, Debug, PartialEq)]
 pub(crate) enum ShapeKind {
-    /// Anything, read by what it turns out to be.
+    /// Any value. Its CEL type follows from its JSON type.
     Any,
     Bool,
     Int,
     Double,
     String,
-    /// Base64.
+    /// Bytes, encoded in JSON as a base64 string.
     Bytes,
     Duration,
     Timestamp,
@@ -51,16 +52,17 @@ pub(crate) enum ShapeKind {
     Object(Arc<ObjectShape>),
 }
 
-/// Which lists are equal: `x-kubernetes-list-type`.
+/// The `x-kubernetes-list-type` of a list, which decides when two lists are equal.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 #[doc(hidden)]
 pub enum ListKind {
-    /// Those with the same elements in the same order.
+    /// Lists are equal if they have the same elements in the same order.
     #[default]
     Atomic,
-    /// Those with the same elements.
+    /// Lists are equal if they have the same elements in any order.
     Set,
-    /// Those whose elements with the same values of these keys are equal.
+    /// Elements are matched by these key fields, and lists are equal if the matched elements are
+    /// equal.
     Map(Vec<String>),
 }
 
@@ -68,7 +70,7 @@ pub enum ListKind {
 #[derive(Clone, Debug, PartialEq)]
 pub(crate) struct ObjectShape {
     pub(crate) name: Arc<str>,
-    /// By the name that expressions use: see [`field_name`].
+    /// The fields, keyed by the escaped name that expressions use: see [`field_name`].
     pub(crate) fields: BTreeMap<String, ShapeField>,
 }
 
@@ -79,18 +81,18 @@ pub(crate) struct ShapeField {
     pub(crate) shape: Arc<Shape>,
 }
 
-/// Anything: what `dyn` values are read by.
+/// The shape that accepts any value. It is used to read `dyn` values.
 pub(crate) static ANY: Shape =
     Shape { kind: ShapeKind::Any, elements_max: 0, bytes_min: 1, fit: Fit::Unchecked };
 
 impl Shape {
-    /// Any value, read by what it turns out to be.
+    /// Returns the shape of any value, whose CEL type follows from its JSON type.
     #[must_use]
     pub fn any() -> Arc<Shape> {
         Arc::new(ANY.clone())
     }
 
-    /// A text.
+    /// Returns the shape of a string.
     #[must_use]
     pub fn string() -> Arc<Shape> {
         Arc::new(Shape {
@@ -101,7 +103,7 @@ impl Shape {
         })
     }
 
-    /// A truth value.
+    /// Returns the shape of a boolean.
     #[must_use]
     pub fn bool() -> Arc<Shape> {
         Arc::new(Shape {
@@ -112,13 +114,13 @@ impl Shape {
         })
     }
 
-    /// An integer.
+    /// Returns the shape of an integer.
     #[must_use]
     pub fn int() -> Arc<Shape> {
         Arc::new(Shape { kind: ShapeKind::Int, elements_max: 0, bytes_min: 1, fit: Fit::Unchecked })
     }
 
-    /// A floating-point number.
+    /// Returns the shape of a floating-point number.
     #[must_use]
     pub fn double() -> Arc<Shape> {
         Arc::new(Shape {
@@ -129,14 +131,14 @@ impl Shape {
         })
     }
 
-    /// A list of at most so many of these.
+    /// Returns the shape of a list with at most `elements_max` elements.
     #[must_use]
     pub fn list(element: Arc<Shape>, elements_max: u64) -> Arc<Shape> {
         let kind = ShapeKind::List(element, ListKind::Atomic);
         Arc::new(Shape { kind, elements_max, bytes_min: 2, fit: Fit::Unchecked })
     }
 
-    /// A map from texts to at most so many of these.
+    /// Returns the shape of a map with string keys and at most `elements_max` entries.
     #[must_use]
     pub fn map(value: Arc<Shape>, elements_max: u64) -> Arc<Shape> {
         Arc::new(Shape {
@@ -147,7 +149,8 @@ impl Shape {
         })
     }
 
-    /// An object with these fields, by their names in JSON, and the name of its type.
+    /// Returns the shape of an object with the given type name and fields. The fields are given by
+    /// their JSON names.
     #[must_use]
     pub fn object<'f>(
         name: &str,
@@ -165,7 +168,7 @@ impl Shape {
         })
     }
 
-    /// The type that expressions see.
+    /// Returns the CEL type of values with this shape.
     #[must_use]
     pub fn cel_type(&self) -> Type {
         match &self.kind {
@@ -183,14 +186,14 @@ impl Shape {
         }
     }
 
-    /// How often such a value may stand in one request: what a rule's cost is multiplied by where
-    /// no schema above it has a limit.
+    /// Returns how many such values fit in one request. A rule's cost is multiplied by this number
+    /// if the enclosing schemas set no limit.
     #[must_use]
     pub fn cardinality_max(&self) -> u64 {
         crate::limits::REQUEST_BYTES_MAX / (self.bytes_min + 1)
     }
 
-    /// The shapes right within this one.
+    /// Returns the shapes of the direct children: elements, map values or fields.
     pub(crate) fn inner(&self) -> Vec<&Arc<Shape>> {
         match &self.kind {
             ShapeKind::List(inner, _) | ShapeKind::Map(inner) => vec![inner],
@@ -201,13 +204,14 @@ impl Shape {
 }
 
 impl ObjectShape {
-    /// How the value of a JSON field is read that may have no name in expressions.
+    /// Returns the shape of a field by its JSON name, even if expressions cannot name the field.
     pub(crate) fn shape_of_json(&self, json_name: &str) -> &Shape {
         let field = field_name(json_name).and_then(|name| self.fields.get(&name));
         field.map_or(&ANY, |field| &*field.shape)
     }
 
-    /// A field by the name in an expression; reserved words may be written as they are.
+    /// Looks up a field by its name in an expression. Reserved words may be written without
+    /// escaping.
     pub(crate) fn field(&self, name: &str) -> Option<&ShapeField> {
         self.fields.get(name).or_else(|| {
             let escaped = field_name(name).filter(|escaped| escaped.len() == name.len() + 4)?;

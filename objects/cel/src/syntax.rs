@@ -1,4 +1,4 @@
-//! From text to syntax tree.
+//! Parses the text of an expression into a syntax tree.
 
 mod expected;
 mod literal;

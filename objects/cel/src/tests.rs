@@ -1,4 +1,4 @@
-//! What must hold for every expression, whatever is in it.
+//! Property tests that must hold for every expression.
 
 use proptest::prelude::*;
 use serde_json::json;
@@ -7,7 +7,7 @@ use crate::syntax::tree::{Expr, ExprKind};
 use crate::syntax::{parse, print};
 use crate::{Bindings, Environment, Failure, Program, Shape, limits};
 
-/// Words that expressions are made of, whole and broken ones.
+/// Valid and broken fragments from which random expressions are built.
 const WORDS: [&str; 60] = [
     "self",
     "x",
@@ -76,7 +76,7 @@ fn text() -> impl Strategy<Value = String> {
         .prop_map(|words| words.join(" "))
 }
 
-/// Expressions that the parser takes, without macros.
+/// Generates syntactically valid expressions without macros.
 fn valid() -> impl Strategy<Value = String> {
     let leaf = prop::sample::select(vec![
         "self",
@@ -109,7 +109,7 @@ fn valid() -> impl Strategy<Value = String> {
     })
 }
 
-/// The tree without the numbers of its nodes.
+/// Returns the tree with all node IDs set to zero.
 fn anonymous(mut root: Expr) -> Expr {
     let mut nodes = vec![&mut root];
     while let Some(node) = nodes.pop() {
@@ -152,7 +152,7 @@ proptest! {
         let object = json!(vec![1; elements]);
         let bindings = Bindings::new().json("self", &object, &shape);
         let evaluation = program.evaluate(&bindings, budget);
-        // The step that goes beyond the budget is the last one.
+        // The evaluation stops at the first step that exceeds the budget.
         prop_assert!(evaluation.cost <= budget + 100, "{}", evaluation.cost);
         let is_spent = evaluation.outcome.err() == Some(Failure::TooExpensive);
         prop_assert_eq!(is_spent, evaluation.cost > budget);

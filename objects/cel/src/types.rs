@@ -1,18 +1,18 @@
-//! The types of the language, as declarations and messages write them.
+//! CEL's types, and how declarations and error messages print them.
 
 use std::fmt;
 use std::sync::Arc;
 
-/// A type.
+/// The type of a CEL expression.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Type {
-    /// Any value: checked when it is evaluated.
+    /// The dynamic type: any value, checked at evaluation time.
     Dyn,
-    /// What has no type since something is wrong with it; the problem is noted already.
+    /// The type of an invalid expression whose error has already been reported.
     Error,
-    /// `null`.
+    /// The type of `null`.
     Null,
-    /// `true` or `false`.
+    /// The boolean type.
     Bool,
     /// A signed integer of 64 bits.
     Int,
@@ -20,56 +20,56 @@ pub enum Type {
     Uint,
     /// A floating-point number of 64 bits.
     Double,
-    /// A text.
+    /// A Unicode string.
     String,
-    /// Bytes.
+    /// A byte string.
     Bytes,
     /// A span of time.
     Duration,
     /// A point in time.
     Timestamp,
-    /// A list of one type.
+    /// A list whose elements have the given type.
     List(Arc<Type>),
-    /// A map from one type to another.
+    /// A map with the given key and value types.
     Map(Arc<(Type, Type)>),
-    /// A value with fields or methods of its own, by the name of its type.
+    /// An object with its own fields or methods, identified by its type name.
     Object(Arc<str>),
-    /// A value that may be there or not.
+    /// An optional value of the given type.
     Optional(Arc<Type>),
-    /// What `type(x)` is, with the type that it names where that is known.
+    /// The type of `type(x)`, with the type that it denotes, if known.
     Type(Option<Arc<Type>>),
-    /// A type that a declaration leaves open: `<A>`.
+    /// A type parameter in a declaration: `<A>`.
     Open(Arc<str>),
-    /// An open type of one call, by its number.
+    /// A numbered type variable, which stands for a type parameter in one call.
     Variable(u32),
 }
 
 impl Type {
-    /// A list of these.
+    /// Returns the type of a list with this element type.
     #[must_use]
     pub fn list(element: Type) -> Type {
         Type::List(Arc::new(element))
     }
 
-    /// A map from these to those.
+    /// Returns the type of a map with these key and value types.
     #[must_use]
     pub fn map(key: Type, value: Type) -> Type {
         Type::Map(Arc::new((key, value)))
     }
 
-    /// One of these or none.
+    /// Returns the type of an optional value of type `inner`.
     #[must_use]
     pub fn optional(inner: Type) -> Type {
         Type::Optional(Arc::new(inner))
     }
 
-    /// An object, by the name of its type.
+    /// Returns the object type with this name.
     #[must_use]
     pub fn object(name: &str) -> Type {
         Type::Object(name.into())
     }
 
-    /// Whether a value of the type has one size, whatever it is.
+    /// Returns whether all values of the type have the same size.
     pub(crate) fn is_scalar(&self) -> bool {
         match self {
             Type::Bool
@@ -87,7 +87,7 @@ impl Type {
         matches!(self, Type::Open(_) | Type::Variable(_))
     }
 
-    /// The types that it is made of.
+    /// Returns the component types, such as the key and value types of a map.
     pub(crate) fn parts(&self) -> Vec<&Type> {
         match self {
             Type::List(inner) | Type::Optional(inner) | Type::Type(Some(inner)) => vec![inner],
@@ -96,7 +96,7 @@ impl Type {
         }
     }
 
-    /// The same with other parts, in the order of [`Type::parts`].
+    /// Returns this type with `change` applied to each component, in the order of [`Type::parts`].
     pub(crate) fn with_parts(&self, mut change: impl FnMut(&Type) -> Type) -> Type {
         match self {
             Type::List(inner) => Type::list(change(inner)),
@@ -110,7 +110,7 @@ impl Type {
         }
     }
 
-    /// What `string(type(x))` and errors of the evaluation call it.
+    /// Returns the name that `string(type(x))` and evaluation errors use for this type.
     pub(crate) fn runtime_name(&self) -> &str {
         match self {
             Type::Dyn => "dyn",
@@ -151,7 +151,7 @@ impl fmt::Display for Type {
     }
 }
 
-/// The types of a call as messages show them: `list(int).(int, string)`.
+/// Formats the argument types of a call for an error message: `list(int).(int, string)`.
 pub(crate) fn shown_signature(args: &[Type], is_method: bool) -> String {
     let (target, args) = args.split_at(usize::from(is_method));
     let args: Vec<String> = args.iter().map(ToString::to_string).collect();

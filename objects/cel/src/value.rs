@@ -25,12 +25,12 @@ pub(crate) use map::{Entries, Key};
 pub(crate) use read::{misfit, read};
 pub use time::Moment;
 
-/// A value; JSON that it looks at lives for `'a`.
+/// A CEL value. It may borrow JSON that lives for `'a`.
 #[derive(Clone, Debug)]
 pub enum Value<'a> {
-    /// `null`.
+    /// The `null` value.
     Null,
-    /// `true` or `false`.
+    /// A boolean.
     Bool(bool),
     /// A signed integer.
     Int(i64),
@@ -38,9 +38,9 @@ pub enum Value<'a> {
     Uint(u64),
     /// A floating-point number.
     Double(f64),
-    /// A text.
+    /// A Unicode string.
     String(Text<'a>),
-    /// Bytes.
+    /// A byte string.
     Bytes(Arc<[u8]>),
     /// A span of time, in nanoseconds.
     Duration(i64),
@@ -50,20 +50,20 @@ pub enum Value<'a> {
     List(List<'a>),
     /// A map, or an object with named fields.
     Map(Map<'a>),
-    /// A value or none.
+    /// An optional value, which may be empty.
     Optional(Option<Arc<Value<'a>>>),
-    /// A type.
+    /// A type used as a value, such as the result of `type(x)`.
     Type(Type),
-    /// A value of Kubernetes' own types: a quantity, an address.
+    /// A value of a type that Kubernetes adds, such as a quantity or an IP address.
     Extended(ExtensionValue),
 }
 
-/// A text: of the JSON, or made by an expression.
+/// A string, either borrowed from JSON or computed by an expression.
 #[derive(Clone, Debug)]
 pub enum Text<'a> {
-    /// Where it lies.
+    /// A string borrowed from the JSON input or from the program.
     Borrowed(&'a str),
-    /// Made, shared by all clones.
+    /// A computed string, shared by all clones.
     Shared(Arc<str>),
 }
 
@@ -99,37 +99,37 @@ impl Ord for Text<'_> {
 }
 
 impl<'a> Value<'a> {
-    /// A text that was made.
+    /// Creates a string value that owns its text.
     #[must_use]
     pub fn text(text: impl Into<Arc<str>>) -> Value<'a> {
         Value::String(Text::Shared(text.into()))
     }
 
-    /// A list that was made.
+    /// Creates a list value from its elements.
     #[must_use]
     pub fn list(elements: Vec<Value<'a>>) -> Value<'a> {
         Value::List(List::Made(Arc::new(elements)))
     }
 
-    /// The truth value that it is, if it is one.
+    /// Returns the value if it is a boolean.
     #[must_use]
     pub fn as_bool(&self) -> Option<bool> {
         if let Value::Bool(value) = self { Some(*value) } else { None }
     }
 
-    /// The text that it is, if it is one.
+    /// Returns the value if it is a string.
     #[must_use]
     pub fn as_str(&self) -> Option<&str> {
         if let Value::String(text) = self { Some(text) } else { None }
     }
 
-    /// This value, as one that might not be there.
+    /// Wraps this value in a CEL optional.
     #[must_use]
     pub fn some(self) -> Value<'a> {
         Value::Optional(Some(Arc::new(self)))
     }
 
-    /// The type that `type(x)` gives.
+    /// Returns the type of the value, as `type(x)` does.
     #[must_use]
     pub fn type_of(&self) -> Type {
         match self {
@@ -153,7 +153,8 @@ impl<'a> Value<'a> {
         }
     }
 
-    /// What `size()` would say, 1 for what has no size: costs are computed by it.
+    /// Returns the size from which costs are computed: the result of `size()`, or 1 for a value
+    /// without a size.
     pub(crate) fn cost_size(&self) -> u64 {
         match self {
             Value::String(text) => text.chars().count() as u64,
@@ -167,7 +168,7 @@ impl<'a> Value<'a> {
     }
 }
 
-/// As messages show it.
+/// Formats the value as error messages show it.
 impl fmt::Display for Value<'_> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
@@ -185,7 +186,8 @@ impl fmt::Display for Value<'_> {
     }
 }
 
-/// A double as Go prints it with `%g`: exponents below -4 are written, and those from `written` on.
+/// Formats a double like Go's `%g`: in scientific notation if the exponent is below -4 or at least
+/// `written`.
 pub(crate) fn double_text(value: f64, written: i32) -> String {
     if value.is_nan() {
         return "NaN".to_owned();

@@ -1,4 +1,5 @@
-//! What functions do, by expressions of `functions.txt`, and whom the authorizer is asked about.
+//! Tests library functions with the expressions in `functions.txt`, and the checks that expressions
+//! send to the authorizer.
 
 use std::sync::{Arc, Mutex};
 
@@ -21,7 +22,7 @@ fn functions_do_what_expressions_say() {
     }
 }
 
-/// Allows reading, and remembers what it was asked.
+/// An authorizer that allows only `get`, and records every check.
 #[derive(Default)]
 struct Readers(Mutex<Vec<Question>>);
 

@@ -1,13 +1,13 @@
-//! What kube-apiserver 1.37 answered to definitions with rules and to objects of them: one line of
-//! `definition_answers.jsonl` each, with the schema, the object, the one that it replaces, and the
-//! faults as the causes of the refusal list them; some have the warnings too.
+//! Compares CRD rule validation with responses recorded from kube-apiserver 1.37. Each line of
+//! `definition_answers.jsonl` holds a schema, the object, the old object, and the errors as listed
+//! in the causes of the rejection. Some lines also hold the warnings.
 
 use engram_cel::definition::{FaultReason, FaultValue, RuleFault, SchemaRules, check_rules};
 use serde_json::{Value as Json, json};
 
 const ANSWERS: &str = include_str!("definition_answers.jsonl");
 
-/// `field|Invalid value: 1: why`.
+/// Formats an error as `field|Invalid value: 1: detail`.
 fn shown(fault: &RuleFault) -> String {
     let reason = match fault.reason {
         FaultReason::Invalid => "Invalid value",
@@ -35,7 +35,7 @@ fn definitions_and_objects_have_the_faults_that_kubernetes_finds() {
                 rules.evaluate(object, row.get("old"))
             }
         };
-        // What the write did not change is a warning.
+        // An error in a field that the write did not change is only a warning.
         let (mut warnings, mut refusing) = (Vec::new(), Vec::new());
         for fault in &faults {
             let list = if fault.is_unchanged { &mut warnings } else { &mut refusing };

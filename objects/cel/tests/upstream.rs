@@ -1,8 +1,7 @@
-//! The tables of cel-go, of the language's own conformance tests and of Kubernetes, read from the
-//! module cache of Go: what they expect is what this crate must do.
+//! Runs the test tables of cel-go, of the CEL conformance suite and of Kubernetes against this
+//! crate. The tables are read from Go's module cache.
 //!
-//! Some rows are of parts that Kubernetes does not have (protocol buffers); those are left out and
-//! counted.
+//! Rows that test features that Kubernetes lacks (protocol buffers) are skipped and counted.
 
 #[path = "upstream/go.rs"]
 mod go;
@@ -18,7 +17,7 @@ use serde_json::Value as Json;
 const DEFINITIONS: &str = "k8s.io/apiextensions-apiserver@v0.37.0/pkg/apiserver/schema/cel";
 const CONFORMANCE: &str = "cel.dev/expr@v0.25.1/tests/simple/testdata";
 
-/// The outcome of a table's rows.
+/// The counts of passed, failed and skipped rows of one table.
 #[derive(Default)]
 struct Tally {
     agree: usize,
@@ -34,7 +33,8 @@ impl Tally {
         }
     }
 
-    /// Shows what differs, and fails where that is more than is known of.
+    /// Prints the rows that differ, and fails if there are more than the `differ_max` known
+    /// differences.
     fn finish(self, table: &str, differ_max: usize) {
         let Tally { agree, differ, unread } = self;
         println!("{table}: {agree} agree, {} differ, {unread} are of other parts", differ.len());
@@ -46,7 +46,7 @@ impl Tally {
     }
 }
 
-/// A rule of a custom resource with its object.
+/// A test case for custom resource rules: a schema, an object and its old version.
 struct RuleCase {
     shape: std::sync::Arc<Shape>,
     environment: Environment,
@@ -66,7 +66,7 @@ impl RuleCase {
         Some(RuleCase { environment, object: value("obj"), old: value("oldObj"), shape })
     }
 
-    /// The value and the cost of a rule, or the message that a user would see.
+    /// Returns the value and cost of a rule, or the error message that a user would see.
     fn run(&self, rule: &str) -> Result<(Option<bool>, u64), String> {
         let program =
             Program::compile(rule, &self.environment).map_err(|error| error.to_string())?;
@@ -112,7 +112,7 @@ fn rules_of_custom_resources_hold_and_fail_as_upstream() {
         }
         for (rule, message) in errors {
             let (Some(rule), Some(message)) = (rule.as_text(), message.as_text()) else { continue };
-            // What the API server writes around the messages of the language.
+            // Strip the text that the API server adds around CEL's own error messages.
             let message = message.rsplit("compilation failed: ").next().unwrap_or_default();
             let message = message.rsplit("instantiation failed: ").next().unwrap_or_default();
             let message = message.split(" evaluating rule").next().unwrap_or_default();
@@ -197,7 +197,7 @@ fn expressions_have_the_values_of_the_conformance_tests() {
                 continue;
             };
             match conforms(&expression, expected) {
-                // Kubernetes refuses lists and maps of mixed types; the language has them.
+                // CEL allows lists and maps of mixed types, but Kubernetes rejects them.
                 Err(why) if why.contains("expected type") => tally.unread += 1,
                 result => tally.note(&expression, result),
             }

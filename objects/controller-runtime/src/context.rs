@@ -42,12 +42,12 @@ impl Default for ContextOptions {
     }
 }
 
-/// What every controller is handed. Cheap to clone.
+/// The shared dependencies that every controller receives. It is cheap to clone.
 #[derive(Clone)]
 pub struct Context {
-    /// For writes, and for the few reads that must not come from a cache.
+    /// The API client, used for writes and for the few reads that must bypass the caches.
     pub client: Client,
-    /// One watch per kind.
+    /// The shared informers, with one watch per kind.
     pub informers: Informers,
     /// The number of keys of one queue and one namespace that are reconciled at the same time.
     pub workers: usize,
@@ -57,17 +57,19 @@ pub struct Context {
     pub health: Health,
     /// The source of the date.
     pub clock: Clock,
-    /// Cancelled when the controllers are to stop.
+    /// The token that is cancelled when the controllers must stop.
     pub shutdown: CancellationToken,
     /// Tasks that are to end before the process exits: spawn on it what must not be cut off.
     pub tasks: TaskTracker,
     events: EventSink,
-    /// None when the process' own user does everything.
+    /// The per-controller ServiceAccounts, or `None` if all controllers act as the process's own
+    /// user.
     accounts: Option<Accounts>,
 }
 
 impl Context {
-    /// Everything a set of controllers shares. No watch starts until a controller asks for it.
+    /// Creates the context that a set of controllers shares. No watch starts until a controller
+    /// requests its informer.
     pub fn new(client: Client, options: ContextOptions, shutdown: CancellationToken) -> Self {
         let tasks = TaskTracker::new();
         let ContextOptions { workers, identity, accounts_by, health, clock } = options;
@@ -90,41 +92,42 @@ impl Context {
         }
     }
 
-    /// The same with a queue of events of its own, so that a busy controller does not delay or
-    /// crowd out the events of the others.
+    /// Returns a copy of the context with its own event queue, so that a busy controller does not
+    /// delay or crowd out the events of the others.
     pub fn with_own_events(&self) -> Self {
         let events = EventSink::start(self.client.clone(), self.shutdown.clone(), &self.tasks);
         Self { events, ..self.clone() }
     }
 
-    /// The same for a controller that works by this account.
+    /// Returns a copy of the context whose client authenticates as this ServiceAccount.
     pub fn by_account(self, name: &'static str) -> Self {
         Self { client: self.client_of(name), ..self }
     }
 
-    /// The client of another account, for what is another controller's work in Kubernetes. The own
-    /// one when one user does everything.
+    /// Returns a client for `account`, or the shared client if per-controller accounts are off.
+    /// This is for work that a different controller does in Kubernetes.
     pub fn client_of(&self, account: &'static str) -> Client {
         self.accounts.as_ref().map_or_else(|| self.client.clone(), |all| all.client(account))
     }
 
-    /// Starts a task that the calling controller cannot do without.
+    /// Spawns a task that the calling controller depends on. If the task panics, the controller
+    /// counts as stopped.
     pub fn spawn(&self, task: impl Future<Output = ()> + Send + 'static) {
         let task: BoxFuture<'static, ()> = Box::pin(task);
         self.tasks.spawn(supervise::current().supervise(task));
     }
 
-    /// The shared informer of a kind.
+    /// Returns the shared informer of a kind.
     pub fn informer<K: InformerKind>(&self) -> Informer<K> {
         self.informers.of::<K>()
     }
 
-    /// Records events in the name of a component, such as `deployment-controller`.
+    /// Returns an event recorder for a component, such as `deployment-controller`.
     pub fn recorder(&self, component: &'static str) -> Recorder {
         Recorder::new(component, self.events.clone())
     }
 
-    /// Waits for an informer's first whole state; `false` if shutdown came first.
+    /// Waits for an informer's initial sync. Returns `false` if shutdown comes first.
     pub fn synced<K: InformerKind>(
         &self,
         informer: &Informer<K>,

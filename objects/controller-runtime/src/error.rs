@@ -1,22 +1,23 @@
-//! Why a reconciliation failed, and what to do about it.
+//! The errors of a reconciliation, and helpers that classify API errors.
 //!
-//! Invariant: every error is logged and followed by a retry with back-off. Only the log level
-//! differs: a conflict is routine, a refusal is not.
+//! Invariant: every error is logged and retried with backoff. Only the log level differs, because a
+//! conflict is routine and a rejection is not.
 
 use std::time::Duration;
 
 use crate::key::ObjectKey;
 
-/// What a reconciler answers: `Some(delay)` asks to be called again then, `None` waits for events.
+/// The result of a reconciliation. `Some(delay)` requests another reconciliation after the delay,
+/// and `None` waits for the next event.
 pub type ReconcileResult = Result<Option<Duration>, Error>;
 
-/// Why a controller could not do its work.
+/// An error that prevented a controller from reconciling an object.
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
-    /// The API server refused, or was not reached.
+    /// The API server rejected the request or was unreachable.
     #[error("{0}")]
     Api(#[from] kube::Error),
-    /// What is cached is known to be behind; the key is tried again.
+    /// The cache is known to be stale. The key is retried.
     #[error("the cache is behind: {0}")]
     Behind(String),
     /// The object cannot be reconciled until it is changed.
@@ -28,20 +29,21 @@ pub enum Error {
     /// The reconciler has a bug, which was logged.
     #[error("the reconciler panicked")]
     Panicked,
-    /// Not all of several steps succeeded; the first failure's text stands for all.
+    /// Some of several requests failed. Only the first failure's message is kept.
     #[error("{failed} of {tried} calls failed, the first with: {first}")]
     Partly {
-        /// How many calls failed.
+        /// The number of requests that failed.
         failed: usize,
-        /// How many were tried.
+        /// The number of requests that were attempted.
         tried: usize,
-        /// The first failure.
+        /// The message of the first failure.
         first: String,
     },
 }
 
 impl Error {
-    /// The text for an event or a condition: of a refusal, only the API server's own words.
+    /// Returns the text for an event or a condition. For a rejected request, this is only the API
+    /// server's message.
     pub fn message(&self) -> String {
         match self {
             Self::Api(error) => message_of(error),
@@ -50,13 +52,14 @@ impl Error {
         }
     }
 
-    /// Whether another client's write came first: expected under concurrency, fixed by a retry.
+    /// Returns whether the error is a write conflict or a stale cache. Both are expected under
+    /// concurrency and are fixed by a retry.
     pub fn is_conflict(&self) -> bool {
         matches!(self, Self::Api(e) if is_conflict(e)) || matches!(self, Self::Behind(_))
     }
 }
 
-/// The HTTP status of an API error, if the API server gave one.
+/// Returns the HTTP status code of an API error, if the API server responded.
 pub fn status_of(error: &kube::Error) -> Option<u16> {
     match error {
         kube::Error::Api(status) => Some(status.code),
@@ -64,7 +67,8 @@ pub fn status_of(error: &kube::Error) -> Option<u16> {
     }
 }
 
-/// The machine-readable reason of an API error (`NotFound`, `Conflict` …), empty if there is none.
+/// Returns the machine-readable reason of an API error, such as `NotFound` or `Conflict`, or an
+/// empty string if there is none.
 pub fn reason_of(error: &kube::Error) -> &str {
     match error {
         kube::Error::Api(status) => &status.reason,
@@ -72,7 +76,7 @@ pub fn reason_of(error: &kube::Error) -> &str {
     }
 }
 
-/// The words of the API server if it answered, else those of the transport.
+/// Returns the API server's message if it responded, and otherwise the transport's error message.
 pub fn message_of(error: &kube::Error) -> String {
     match error {
         kube::Error::Api(status) => status.message.clone(),
@@ -80,22 +84,23 @@ pub fn message_of(error: &kube::Error) -> String {
     }
 }
 
-/// Whether the object is not there (any more).
+/// Returns whether the error means that the object does not exist.
 pub fn is_not_found(error: &kube::Error) -> bool {
     status_of(error) == Some(404)
 }
 
-/// Whether the object changed in between.
+/// Returns whether the error means that the object was modified concurrently.
 pub fn is_conflict(error: &kube::Error) -> bool {
     status_of(error) == Some(409) && reason_of(error) == "Conflict"
 }
 
-/// Whether the name is taken.
+/// Returns whether the error means that an object with this name already exists.
 pub fn is_already_exists(error: &kube::Error) -> bool {
     status_of(error) == Some(409) && reason_of(error) == "AlreadyExists"
 }
 
-/// Whether a create was refused because its namespace is going away: retrying is in vain.
+/// Returns whether a create was rejected because its namespace is terminating. Retrying cannot
+/// help.
 pub fn is_namespace_terminating(error: &kube::Error) -> bool {
     match error {
         kube::Error::Api(status) => status
@@ -106,10 +111,9 @@ pub fn is_namespace_terminating(error: &kube::Error) -> bool {
     }
 }
 
-/// An already-gone object is as good as a deleted one.
+/// Converts a NotFound error into `Ok(None)`, for requests where a missing object is acceptable.
 ///
-/// # Errors
-/// Every other failure is handed on.
+/// # Errors Returns every other error unchanged.
 pub fn ignore_not_found<T>(result: Result<T, kube::Error>) -> Result<Option<T>, kube::Error> {
     match result {
         Ok(value) => Ok(Some(value)),

@@ -1,30 +1,30 @@
-//! The name of an object within its kind: namespace and name.
+//! The key that identifies an object within its kind: its namespace and name.
 //!
 //! Invariant: the namespace of a cluster-scoped object is the empty string, so that keys of both
-//! scopes order and print alike.
+//! scopes sort and print the same way.
 
 use std::fmt;
 
 use kube::Resource;
 use kube::api::ObjectMeta;
 
-/// Namespace and name of an object; its kind is known from where the key is used.
+/// The namespace and name of an object. The kind is implied by where the key is used.
 #[derive(Debug, Clone, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct ObjectKey {
-    /// Empty for cluster-scoped kinds.
+    /// The object's namespace, which is empty for cluster-scoped kinds.
     pub namespace: String,
-    /// `metadata.name`.
+    /// The object's `metadata.name`.
     pub name: String,
 }
 
 impl ObjectKey {
-    /// A key from its parts.
+    /// Creates a key from a namespace and a name.
     pub fn new(namespace: impl Into<String>, name: impl Into<String>) -> Self {
         Self { namespace: namespace.into(), name: name.into() }
     }
 
-    /// The key of an object that a server sent. An object without a name (never sent by a server)
-    /// has an empty one.
+    /// Returns the key of an object. A missing name, which a server never sends, becomes the empty
+    /// string.
     pub fn of<K: Resource>(object: &K) -> Self {
         Self::of_meta(object.meta())
     }

@@ -1,8 +1,9 @@
-//! Leader election by a Lease: of several processes one works, the others stand by.
+//! Leader election with a Lease: one process runs the controllers while the others stand by.
 //!
-//! Invariants: clocks of different processes are never compared: a Lease has expired when this
-//! process saw no change in it for its duration. A leader that cannot renew stops writing before
-//! others may begin. Every step is a compare-and-set on the Lease's resourceVersion.
+//! Invariants: the clocks of different processes are never compared. A Lease has expired once this
+//! process has seen no change to it for its duration. A leader that cannot renew stops writing
+//! before another process may start. Every step is a compare-and-swap on the Lease's
+//! resourceVersion.
 //!
 //! Must not know: what the leader does.
 
@@ -26,28 +27,29 @@ use crate::api::Api;
 use crate::clock::Clock;
 use crate::error::is_not_found;
 
-/// The Lease's usual name in `kube-system`.
+/// The default name of the Lease in `kube-system`.
 pub const LEASE_NAME: &str = "engram-controllers";
 const LEASE_NAMESPACE: &str = "kube-system";
 
-/// What the elected agree on.
+/// The parameters of a leader election.
 #[derive(Debug, Clone)]
 pub struct Election {
     /// The name of the Lease.
     pub lease: String,
-    /// Who this process is.
+    /// The holder identity of this process.
     pub identity: String,
-    /// For how long a holder that does not renew keeps the Lease. At least 3 seconds.
+    /// How long a holder keeps the Lease without renewing it. This must be at least 3 seconds.
     pub duration: Duration,
 }
 
 impl Election {
-    /// Until when a holder must have renewed, or stop: two thirds, as Kubernetes has it.
+    /// Returns the time within which a holder must renew or stop leading. As in Kubernetes, it is
+    /// two thirds of the lease duration.
     fn renew_deadline(&self) -> Duration {
         self.duration * 2 / 3
     }
 
-    /// How often the Lease is looked at.
+    /// Returns the interval between attempts to acquire or renew the Lease.
     fn period(&self) -> Duration {
         self.duration * 2 / 15
     }
@@ -56,15 +58,16 @@ impl Election {
 /// One period of leadership. Cheap to clone.
 #[derive(Debug, Clone)]
 pub struct Term {
-    /// Cancelled when the Lease is lost, and at shutdown.
+    /// The token that is cancelled when the Lease is lost, and at shutdown.
     pub stop: CancellationToken,
     lost: CancellationToken,
-    /// Until when no other process can lead, less a margin for requests under way.
+    /// The time until which no other process can lead, minus a margin for in-flight requests.
     deadline: Arc<Mutex<Instant>>,
 }
 
 impl Term {
-    /// Returns a client whose requests fail once the Lease is lost, also those that have begun.
+    /// Returns a client whose requests fail once the Lease is lost, including requests that are
+    /// already in flight.
     pub fn fence(&self, client: &Client) -> Client {
         let (term, inner) = (self.clone(), client.clone());
         let send = service_fn(move |request: http::Request<Body>| {
@@ -80,8 +83,8 @@ impl Term {
         Client::new(send, client.default_namespace())
     }
 
-    /// Reads the clock at every poll: after a pause of the process, a worker may run before the
-    /// task that renews the Lease does.
+    /// Waits until the Lease is lost. It checks the clock on every poll, because after the process
+    /// was paused, a worker may run before the task that renews the Lease.
     async fn wait_until_lost(&self) {
         let mut lost = pin!(self.lost.cancelled());
         poll_fn(|context| match Instant::now() < *self.deadline.lock() {
@@ -92,8 +95,8 @@ impl Term {
     }
 }
 
-/// Waits for the Lease and runs `work`. At `shutdown` it waits for `work` to return, and then gives
-/// the Lease back. If the Lease is lost, it drops `work` and returns at once.
+/// Acquires the Lease and runs `work`. On `shutdown`, waits for `work` to return and then releases
+/// the Lease. If the Lease is lost, drops `work` and returns immediately.
 pub async fn lead<F, W>(client: Client, election: Election, shutdown: CancellationToken, work: F)
 where
     F: FnOnce(Term) -> W,
@@ -124,15 +127,16 @@ where
 struct Candidate {
     api: Api<Lease>,
     election: Election,
-    /// The Lease's resourceVersion and when it was first seen here.
+    /// The Lease's resourceVersion and the time at which this process first saw that version.
     seen: Option<(String, Instant)>,
 }
 
 impl Candidate {
-    /// Waits until it holds the Lease, and returns the deadline for the first renewal.
+    /// Waits until this process holds the Lease, and returns the deadline for the first renewal.
     async fn acquire(&mut self) -> Instant {
         loop {
-            // Others count from the write, which may be long before its response.
+            // Compute the deadline before the request. Other candidates count from the write, which
+            // may happen long before its response arrives.
             let deadline = Instant::now() + self.election.renew_deadline();
             match tokio::time::timeout_at(deadline, self.try_hold()).await {
                 Ok(Ok(true)) => return deadline,
@@ -143,7 +147,7 @@ impl Candidate {
         }
     }
 
-    /// Renews the Lease, and returns when it is lost.
+    /// Keeps renewing the Lease, and returns when it is lost.
     async fn keep(&mut self, term: &Term) {
         loop {
             let deadline = *term.deadline.lock();
@@ -165,7 +169,7 @@ impl Candidate {
         }
     }
 
-    /// Takes or renews the Lease if that is allowed; whether it is held now.
+    /// Acquires or renews the Lease if that is allowed. Returns whether this process now holds it.
     async fn try_hold(&mut self) -> Result<bool, kube::Error> {
         let lease = match self.api.get(&self.election.lease).await {
             Ok(lease) => lease,
@@ -180,7 +184,8 @@ impl Candidate {
         }
         let mut wanted = lease;
         wanted.spec = Some(self.held(&spec, mine));
-        // A conflict is an error like any other: an earlier renewal may have arrived late.
+        // Treat a conflict as an ordinary error rather than as a lost Lease, because an earlier
+        // renewal may have arrived late.
         self.api.replace(&self.election.lease, &PostParams::default(), &wanted).await.map(|_| true)
     }
 
@@ -226,7 +231,8 @@ impl Candidate {
         }
     }
 
-    /// Lets the next one begin at once. A failure only makes it wait.
+    /// Releases the Lease so that the next leader can start immediately. If this fails, the next
+    /// leader waits for the Lease to expire.
     async fn release(&self) {
         let Ok(mut lease) = self.api.get(&self.election.lease).await else { return };
         let spec = lease.spec.get_or_insert_default();

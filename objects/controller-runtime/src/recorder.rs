@@ -1,8 +1,9 @@
 //! Records the controllers' messages for users as core/v1 Events, which `kubectl describe` shows.
 //!
-//! Invariants: recording never waits and never fails a controller: when too much is recorded,
-//! events are dropped. The same event again raises `count` instead of adding an object; many alike
-//! in a short time become one; a single object gets a burst and then a trickle.
+//! Invariants: recording never blocks or fails a controller; events are dropped if there are too
+//! many. A repeated event increments `count` instead of creating an object. Many similar events in
+//! a short time are combined into one. The events of each object are rate limited after an initial
+//! burst.
 
 use std::collections::HashMap;
 use std::time::Duration;
@@ -23,20 +24,24 @@ use crate::clock::Clock;
 use crate::error::is_not_found;
 use crate::health::supervise;
 
-/// Events waiting to be sent; more are dropped.
+/// The maximum number of events waiting to be sent. Further events are dropped.
 const WAITING_MAX: usize = 1000;
-/// Messages quote objects and errors of any size, and are kept in memory.
+/// The maximum length of an event message. Messages can quote objects and errors of any size, and
+/// are kept in memory.
 const MESSAGE_BYTES_MAX: usize = 4096;
-/// Remembered events; when full, all are forgotten and counts start anew.
+/// The maximum number of events remembered for deduplication. At the limit, all are forgotten and
+/// their counts restart.
 const REMEMBERED_MAX: usize = 4096;
-/// This many alike within [`ALIKE_WINDOW`] become one. Compat: Kubernetes' event correlator.
+/// The number of similar events within [`ALIKE_WINDOW`] from which they are combined into one.
+/// Compat: the same as in Kubernetes' event correlator.
 const ALIKE_MAX: usize = 10;
 const ALIKE_WINDOW: Duration = Duration::from_secs(600);
-/// One object of one component gets this many at once, then one per [`REFILL`].
+/// The number of events that a component may record for one object in a burst. After that it gets
+/// one event per [`REFILL`].
 const BURST: f64 = 25.0;
 const REFILL: Duration = Duration::from_secs(300);
 
-/// Whether an event is good news.
+/// The type of an event: `Normal` or `Warning`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub enum Severity {
     /// Routine operation.
@@ -62,12 +67,12 @@ pub struct Recorder {
 }
 
 impl Recorder {
-    /// A recorder for this component.
+    /// Creates a recorder for this component.
     pub fn new(component: &'static str, sink: EventSink) -> Self {
         Self { component, sink }
     }
 
-    /// Good news of an object.
+    /// Records a `Normal` event for an object.
     pub fn normal<K>(&self, about: &K, reason: &str, message: impl Into<String>)
     where
         K: Resource<DynamicType = ()>,
@@ -75,7 +80,7 @@ impl Recorder {
         self.record(reference_to(about), Severity::Normal, reason, message.into());
     }
 
-    /// Bad news of an object.
+    /// Records a `Warning` event for an object.
     pub fn warning<K>(&self, about: &K, reason: &str, message: impl Into<String>)
     where
         K: Resource<DynamicType = ()>,
@@ -83,7 +88,7 @@ impl Recorder {
         self.record(reference_to(about), Severity::Warning, reason, message.into());
     }
 
-    /// News of an object that is known by reference.
+    /// Records an event for the object that a reference identifies.
     pub fn record(
         &self,
         about: ObjectReference,
@@ -101,12 +106,13 @@ impl Recorder {
             reason: reason.into(),
             message,
         };
-        // A full channel drops the event: telling people must not slow the work down.
+        // Drop the event if the channel is full, because recording events must not slow down the
+        // controller.
         let _ = self.sink.to.try_send(news);
     }
 }
 
-/// A reference to an object, for events.
+/// Builds the reference to an object that its events use.
 pub fn reference_to<K: Resource<DynamicType = ()>>(object: &K) -> ObjectReference {
     let meta = object.meta();
     ObjectReference {
@@ -120,14 +126,14 @@ pub fn reference_to<K: Resource<DynamicType = ()>>(object: &K) -> ObjectReferenc
     }
 }
 
-/// Where the recorders of one controller send to; one task writes for them.
+/// The channel through which one controller's recorders send events to the task that writes them.
 #[derive(Debug, Clone)]
 pub struct EventSink {
     to: mpsc::Sender<EventReport>,
 }
 
 impl EventSink {
-    /// Starts the task that writes events. What is still waiting at shutdown is dropped.
+    /// Starts the task that writes events. Events that are still queued at shutdown are dropped.
     pub fn start(client: Client, shutdown: CancellationToken, tasks: &TaskTracker) -> Self {
         let (to, mut from) = mpsc::channel(WAITING_MAX);
         let mut correlator = Correlator::default();
@@ -149,7 +155,7 @@ impl EventSink {
     }
 }
 
-/// The events that a recorder received.
+/// An event that a recorder has received and that is waiting to be written.
 #[derive(Debug)]
 struct EventReport {
     component: &'static str,
@@ -159,16 +165,16 @@ struct EventReport {
     message: String,
 }
 
-/// Two events with the same key are the same event again.
+/// The identity of an event. Two events with the same key count as repetitions of one event.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 struct EventKey {
     component: &'static str,
     object: [String; 4],
-    /// The container, in the events of a kubelet.
+    /// The field path of the involved object, which names the container in a kubelet's events.
     field_path: Option<String>,
     severity: Severity,
     reason: String,
-    /// Empty for the event that stands for many alike.
+    /// The event's message, or an empty string for an event that combines many similar ones.
     message: String,
 }
 
@@ -178,7 +184,7 @@ struct Write {
     news: EventReport,
     count: i32,
     first: Timestamp,
-    /// The event to raise the count of; none to create one.
+    /// The name of the existing event whose count to increment, or `None` to create a new event.
     existing: Option<String>,
 }
 
@@ -189,11 +195,13 @@ struct Correlator {
     budgets: HashMap<BudgetKey, (Instant, f64)>,
 }
 
-/// Component, object and severity: repeated warnings must not crowd out an object's other events.
+/// The key of a rate limit: component, object and severity. Severity is included so that repeated
+/// warnings do not crowd out an object's other events.
 type BudgetKey = (&'static str, [String; 4], Severity);
 
 impl Correlator {
-    /// What is to be written of this news, if anything.
+    /// Deduplicates, combines and rate limits an event. Returns the write to perform, or `None` to
+    /// drop the event.
     fn correlate(&mut self, mut news: EventReport, now: Instant) -> Option<Write> {
         self.bound();
         let object = [&news.about.kind, &news.about.namespace, &news.about.name, &news.about.uid]
@@ -268,7 +276,7 @@ impl Correlator {
     }
 }
 
-/// Writes the event; its name if that succeeded. A failure is logged and forgotten.
+/// Writes the event and returns its name on success. A failure is logged and not retried.
 async fn send(client: &Client, write: &Write) -> Option<String> {
     let namespace = write.news.about.namespace.clone().unwrap_or_else(|| "default".to_owned());
     let api = Api::<Event>::namespaced(client.clone(), &namespace);
@@ -280,7 +288,7 @@ async fn send(client: &Client, write: &Write) -> Option<String> {
         });
         match api.patch(name, &PatchParams::default(), &Patch::Merge(patch)).await {
             Ok(_) => return Some(name.clone()),
-            // Events live an hour; a forgotten one begins anew.
+            // Events expire after an hour, so create the event again if it is gone.
             Err(error) if is_not_found(&error) => {}
             Err(error) => {
                 tracing::debug!(%error, "an event was not written");
@@ -303,7 +311,8 @@ fn event_of(write: &Write, namespace: String) -> Event {
     let about = write.news.about.name.as_deref().unwrap_or("unknown");
     Event {
         metadata: ObjectMeta {
-            // Compat: the object's name and the time in hexadecimal nanoseconds.
+            // Compat: an event's name is the object's name plus the time in nanoseconds, in
+            // hexadecimal.
             name: Some(format!("{about}.{:x}", now.as_nanosecond())),
             namespace: Some(namespace),
             ..ObjectMeta::default()

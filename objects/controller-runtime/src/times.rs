@@ -10,12 +10,13 @@
 use jiff::{SignedDuration, Timestamp};
 use serde_json::Value;
 
-/// Every time that is moved, in either direction, contains this text.
+/// A substring of every timestamp that is moved, in either direction.
 const MARK: &str = "99-12-3";
-/// The start of a time in the API, as jiff parses its stand-in, and as k8s-openapi prints that.
+/// The prefixes of the moved timestamps. Each entry has the prefix in the API, the substitute as
+/// jiff parses it, and the substitute as k8s-openapi prints it.
 const MOVES: [[&str; 3]; 2] =
     [["9999-12-3", "9899-12-3", "9899-12-3"], ["9899-12-3", "-009899-12-3", "-9899-12-3"]];
-/// Compat: Go writes its zero time as `null`.
+/// Go's zero time. Compat: Go serializes this time as `null`.
 const ZERO: &str = "0001-01-01T00:00:00Z";
 /// Maps whose keys users choose, so that a key says nothing about the type of its value.
 const FREE_MAPS: [&str; 4] = ["annotations", "options", "parameters", "volumeAttributes"];
@@ -56,13 +57,15 @@ pub(crate) fn restore(body: &mut Value) {
     });
 }
 
-/// A key such as `buildTime` may also be a label's, whose value is never a date with a clock time.
+/// Returns whether the text looks like a date with a time of day. The key alone is not enough: a
+/// key such as `buildTime` may also belong to a label, whose value never has this form.
 fn has_form_of_time(text: &str) -> bool {
     let is_date = |date: &str| date.bytes().all(|byte| byte.is_ascii_digit() || byte == b'-');
     text.split_once('T').is_some_and(|(date, clock)| is_date(date) && clock.contains(':'))
 }
 
-/// Visits each time field, and tells the visitor whether a type may require a value there.
+/// Visits each time field. The visitor's second argument is true if a type may require a value in
+/// that field.
 fn for_each_time(value: &mut Value, visit: &dyn Fn(&mut Value, bool)) {
     match value {
         Value::Array(items) => items.iter_mut().for_each(|item| for_each_time(item, visit)),
@@ -84,13 +87,16 @@ fn for_each_time(value: &mut Value, visit: &dyn Fn(&mut Value, bool)) {
     }
 }
 
+/// Returns whether `key` is the name of a time field.
+///
 /// *Source*: the names of all fields of the types `Time` and `MicroTime` in Kubernetes 1.37.
 fn is_time_field(key: &str) -> bool {
     ["Time", "Timestamp", "At"].iter().any(|end| key.ends_with(end))
         || matches!(key, "time" | "timeAdded" | "notBefore" | "notAfter")
 }
 
-/// Adds a duration to a time from an object, and stops at the ends of the calendar.
+/// Adds a duration to a time from an object, saturating at the earliest and latest representable
+/// timestamps.
 pub fn saturating_add(time: Timestamp, duration: SignedDuration) -> Timestamp {
     let end = if duration.is_negative() { Timestamp::MIN } else { Timestamp::MAX };
     time.checked_add(duration).unwrap_or(end)

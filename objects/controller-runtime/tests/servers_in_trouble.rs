@@ -1,5 +1,5 @@
-//! Which requests the controllers send to a failing API server, and how long they wait for a silent
-//! one. The tests use small servers on the loopback interface that answer wrongly on purpose.
+//! Tests which requests the controllers send to a failing API server, and how long they wait for an
+//! unresponsive server. The tests use small loopback servers that misbehave on purpose.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -16,7 +16,7 @@ use tokio::net::{TcpListener, TcpStream};
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
-/// The state that a streaming list begins with, and the bookmark that ends it.
+/// The initial events of a streaming list, and the bookmark that ends them.
 const STATE: &str = concat!(
     r#"{"type":"ADDED","object":{"apiVersion":"v1","kind":"ConfigMap","metadata":"#,
     r#"{"name":"one","namespace":"n","uid":"u","resourceVersion":"5"}}}"#,
@@ -31,7 +31,7 @@ const EXPIRED: &str = concat!(
     "\n",
 );
 
-/// Reads a request's head and gives its first line.
+/// Reads the head of an HTTP request and returns its first line.
 async fn head(stream: &mut TcpStream) -> Option<String> {
     let mut head = Vec::new();
     while !head.ends_with(b"\r\n\r\n") {
@@ -40,8 +40,8 @@ async fn head(stream: &mut TcpStream) -> Option<String> {
     Some(String::from_utf8_lossy(&head).lines().next()?.to_owned())
 }
 
-/// Answers every request by what `answer` says to its first line, and closes the connection; a
-/// client, and the number of requests so far.
+/// Starts a server that responds to each request with the result of `answer` for the request line,
+/// then closes the connection. Returns a client and a counter of the requests.
 async fn server(answer: fn(&str) -> String) -> (Client, Arc<AtomicUsize>) {
     let listener = TcpListener::bind(("127.0.0.1", 0)).await.expect("a free port");
     let address = format!("http://{}", listener.local_addr().expect("an address"));
@@ -63,8 +63,7 @@ async fn server(answer: fn(&str) -> String) -> (Client, Arc<AtomicUsize>) {
     (connect_plainly(&address).expect("a client"), count)
 }
 
-/// Follows ConfigMaps for a while; returns the numbers of requests sent and of full states
-/// received.
+/// Watches ConfigMaps for a while. Returns the numbers of requests sent and of full lists received.
 async fn followed(answer: fn(&str) -> String, seconds: u64) -> (usize, usize) {
     let (client, count) = server(answer).await;
     let (stop, states) = (CancellationToken::new(), Arc::new(AtomicUsize::new(0)));
@@ -84,7 +83,8 @@ async fn followed(answer: fn(&str) -> String, seconds: u64) -> (usize, usize) {
     (count.load(Ordering::Relaxed), states.load(Ordering::Relaxed))
 }
 
-/// With pauses of at least 0.8, 1.6 and 3.2 seconds, there is no fifth request within these.
+/// How long each test watches. With backoff delays of at least 0.8, 1.6 and 3.2 seconds, no fifth
+/// request fits into this time.
 const SECONDS: u64 = 5;
 
 #[tokio::test]
@@ -105,7 +105,8 @@ async fn a_server_that_forgets_every_version_is_asked_less_and_less_for_all_obje
     assert_eq!(requests, states, "each began anew");
 }
 
-/// A client, and whether a request has come in that is never answered.
+/// Starts a server that never responds. Returns a client, and a channel that receives the
+/// connection once a request has arrived.
 async fn silent_server() -> (Client, tokio::sync::oneshot::Receiver<TcpStream>) {
     let listener = TcpListener::bind(("127.0.0.1", 0)).await.expect("a free port");
     let address = format!("http://{}", listener.local_addr().expect("an address"));
@@ -118,7 +119,7 @@ async fn silent_server() -> (Client, tokio::sync::oneshot::Receiver<TcpStream>) 
     (connect_plainly(&address).expect("a client"), was_asked)
 }
 
-/// How long a call waits for a server that keeps its connection and says nothing.
+/// Returns how long a call waits for a server that keeps the connection open and never responds.
 async fn waits<T>(
     call: impl Future<Output = Result<T, kube::Error>>,
     asked: impl Future,
@@ -128,7 +129,7 @@ async fn waits<T>(
         _ = &mut call => panic!("it ended before the server was asked"),
         connection = asked => connection,
     };
-    // Nothing moves any more but the clock.
+    // No more I/O will happen, so the clock can be paused and advanced automatically.
     tokio::time::pause();
     let began = Instant::now();
     assert!(call.await.is_err(), "nobody answered");

@@ -1,5 +1,5 @@
-//! An operator made with `kube` alone, for `jepsen-like-tests/ecosystem`: each Greeting gets a
-//! ConfigMap with its text, a status and a finalizer.
+//! An operator built only on the `kube` crate, for `jepsen-like-tests/ecosystem`. It gives each
+//! Greeting a ConfigMap with its text, a status and a finalizer.
 
 use std::sync::Arc;
 use std::time::Duration;

@@ -1,10 +1,10 @@
-//! Reading one's own writes: a controller that wrote an object waits until its informer shows it.
+//! Read-your-writes tracking: a controller that wrote an object waits until its informer shows the
+//! write.
 //!
-//! Invariant: decisions are never made on a state older than what this process itself wrote. An
-//! informer that lost sight of a write (the object was deleted in between) is waited for only for a
-//! while.
+//! Invariant: decisions are never based on a state older than this process's own writes. The wait
+//! is limited, because an informer can miss a write if the object is deleted in the meantime.
 //!
-//! Resource versions are compared as numbers, which Kubernetes allows since 1.35.
+//! Resource versions are compared as numbers, which Kubernetes has allowed since 1.35.
 
 use std::collections::HashMap;
 use std::time::Duration;
@@ -14,16 +14,17 @@ use kube::Resource;
 use parking_lot::Mutex;
 use tokio::time::Instant;
 
-/// After this long an unseen write is taken for overtaken.
+/// The timeout after which an unobserved write is assumed to have been superseded.
 const LAPSE: Duration = Duration::from_secs(30);
 
-/// The writes of one controller to one kind, by the key on whose behalf they were done.
+/// The unobserved writes of one controller to one kind, grouped by the key whose reconciliation
+/// made them.
 #[derive(Debug, Default)]
 pub(crate) struct OwnWrites {
     by: Mutex<HashMap<ObjectKey, Writes>>,
 }
 
-/// By object, the version written and when.
+/// The resource version and time of the last write to each object.
 type Writes = HashMap<ObjectKey, (u64, Instant)>;
 
 fn version<K: Resource>(object: &K) -> u64 {
@@ -32,14 +33,15 @@ fn version<K: Resource>(object: &K) -> u64 {
 }
 
 impl OwnWrites {
-    /// The server answered a write for `on_behalf_of` with `object`.
+    /// Records that the server returned `object` for a write made while reconciling `on_behalf_of`.
     pub(crate) fn wrote<K: Resource>(&self, on_behalf_of: &ObjectKey, object: &K) {
         let mut by = self.by.lock();
         let writes = by.entry(on_behalf_of.clone()).or_default();
         writes.insert(ObjectKey::of(object), (version(object), Instant::now()));
     }
 
-    /// The first object whose write is not seen yet, by what `look` finds in the cache.
+    /// Returns the key of an object whose write the cache does not show yet, if any. `look` reads
+    /// an object from the cache.
     pub(crate) fn unseen<K: Resource>(
         &self,
         on_behalf_of: &ObjectKey,
@@ -57,7 +59,7 @@ impl OwnWrites {
         unseen
     }
 
-    /// The key is gone.
+    /// Drops the recorded writes of a deleted key.
     pub(crate) fn forget(&self, on_behalf_of: &ObjectKey) {
         self.by.lock().remove(on_behalf_of);
     }

@@ -1,4 +1,5 @@
-//! Finds the pods of a selector by its rarest label, without reading their whole namespace.
+//! Finds the pods that a selector matches through its rarest label, without scanning the whole
+//! namespace.
 
 use std::sync::Arc;
 
@@ -23,9 +24,11 @@ impl PodsByLabel {
         Self { pods: pods.clone(), lookup }
     }
 
-    /// The selected pods, by name. Only a selector that demands no value reads the namespace.
+    /// Returns the selected pods, ordered by name. The namespace is scanned only if the selector
+    /// requires no specific label value.
     pub(crate) fn select(&self, namespace: &str, selector: &LabelSelector) -> Vec<Arc<Pod>> {
-        // `=`, `==` and `in` are the operators that accept the values which they list.
+        // Keep the requirements with the operators `=`, `==` and `in`, which are those that match
+        // their own listed values.
         let demands = selector.requirements().iter().filter(|it| {
             it.values().first().is_some_and(|value| it.operator().holds(Some(value), it.values()))
         });

@@ -1,8 +1,8 @@
-//! A certificate authority: a certificate and its key, which sign requests.
+//! A certificate authority (CA): a certificate and its key, which sign certificate requests.
 //!
-//! Invariants: no certificate outlives the authority's own; none is an authority itself; of a
-//! request, only the decoded subject, the names and the key are signed, never its raw bytes.
-//! *Source*: the signing policy of kube-controller-manager.
+//! Invariants: no issued certificate outlives the CA's own certificate, and none is itself a CA.
+//! Only the decoded subject, names and key of a request are signed, never its raw bytes. *Source*:
+//! the signing policy of kube-controller-manager.
 
 use yasna::models::ObjectIdentifier;
 use yasna::tags::{TAG_GENERALIZEDTIME, TAG_OID, TAG_PRINTABLESTRING, TAG_UTCTIME, TAG_UTF8STRING};
@@ -14,58 +14,59 @@ use crate::names::{ATTRIBUTE_PREFIX, COMMON_NAME, ORGANIZATION, SERIAL_NUMBER, i
 use crate::pem;
 use crate::request::{AlternativeName, CertificateRequest};
 
-/// Certificates begin this long before they are signed, for clocks that differ, in seconds.
+/// How many seconds a certificate is backdated, to tolerate clock skew.
 const BACKDATE_SECONDS: i64 = 5 * 60;
-/// What is valid for less than this is so for its full time after all, in seconds.
+/// The lifetime, in seconds, below which a certificate's expiry is not backdated, so that it stays
+/// valid for the full requested time.
 const SHORT_SECONDS: i64 = 8 * 3600;
 
-/// An authority that cannot be used, or did not sign.
+/// An error from loading a CA or from signing with it.
 #[derive(Debug, thiserror::Error)]
 pub enum AuthorityError {
-    /// There is no certificate.
+    /// The PEM data contains no certificate.
     #[error("data does not contain any valid certificates")]
     NoCertificate,
-    /// There is no key.
+    /// The PEM data contains no usable private key.
     #[error(transparent)]
     Key(#[from] KeyError),
-    /// The key is that of another certificate.
+    /// The private key does not match the certificate.
     #[error("the private key does not match the certificate")]
     OtherKey,
-    /// Its own time is over.
+    /// The CA's own certificate has expired.
     #[error("the signer has expired")]
     Expired,
-    /// The machine has no randomness.
+    /// Signing failed, because the system could not provide random bytes.
     #[error("cannot sign: {0}")]
     Sign(#[from] rustls::Error),
 }
 
-/// What a certificate is for, and for how long.
+/// The usages, lifetime and serial number of a certificate to sign.
 #[derive(Debug, Clone)]
 pub struct Terms<'a> {
-    /// As the API names them: `client auth`. Unknown ones are left out.
+    /// The key usages as the API names them, such as `client auth`. Unknown usages are ignored.
     pub usages: &'a [String],
-    /// Now, in seconds of Unix time.
+    /// The current time, in seconds of Unix time.
     pub now_seconds: i64,
-    /// How long it is valid.
+    /// The lifetime of the certificate, in seconds.
     pub seconds: i64,
-    /// A random number.
+    /// The serial number, which should be random.
     pub serial: [u8; 16],
 }
 
-/// An authority.
+/// A certificate authority that signs certificate requests.
 #[derive(Debug, Clone)]
 pub struct Authority {
     key: SigningKey,
-    /// Its name, as certificates hold it.
+    /// The CA's subject in DER, which becomes the issuer of signed certificates.
     name: Vec<u8>,
     key_id: Option<Vec<u8>>,
     end_seconds: i64,
 }
 
 impl Authority {
-    /// Reads a certificate and its key.
+    /// Loads a CA from its certificate and key.
     ///
-    /// *Errors*: one of them is missing, or they are no pair.
+    /// *Errors*: the certificate or the key is missing, or they do not match.
     pub fn from_pem(certificate: &str, key: &str) -> Result<Self, AuthorityError> {
         let certificate =
             Certificate::from_pem(certificate).ok_or(AuthorityError::NoCertificate)?;
@@ -78,7 +79,7 @@ impl Authority {
         Ok(Authority { key, name, key_id, end_seconds: validity.end - 1 })
     }
 
-    /// A certificate for a request, as PEM.
+    /// Signs a request, and returns the certificate as PEM.
     ///
     /// *Errors*: the authority's own certificate has expired.
     pub fn sign(
@@ -95,7 +96,7 @@ impl Authority {
         let algorithm = self.key.public().kind().of_signatures();
         let content = yasna::construct_der(|writer| {
             writer.write_sequence(|writer| {
-                // Version 3.
+                // The value 2 means X.509 version 3.
                 writer.next().write_tagged(Tag::context(0), |writer| writer.write_u8(2));
                 writer.next().write_bigint_bytes(&terms.serial, true);
                 writer.next().write_sequence(|writer| writer.next().write_der(&algorithm));
@@ -136,7 +137,7 @@ impl Authority {
         }
         let mut purposes: Vec<&[u64]> = Vec::new();
         for (_, purpose) in PURPOSES.iter().filter(|(name, _)| asked(name)) {
-            // Two names have the same purpose.
+            // `email protection` and `s/mime` have the same OID, which is written only once.
             if !purposes.contains(purpose) {
                 purposes.push(purpose);
             }
@@ -150,7 +151,7 @@ impl Authority {
                 });
             });
         }
-        // Not an authority.
+        // Empty basic constraints mark the certificate as not a CA.
         extension(writer.next(), 19, true, |writer| writer.write_sequence(|_| {}));
         if let Some(id) = &self.key_id {
             extension(writer.next(), 35, false, |writer| {
@@ -170,7 +171,7 @@ impl Authority {
     }
 }
 
-/// Usages that are bits of the key usage, by their place.
+/// The usages that map to the key usage extension, with their bit positions.
 const KEY_USAGES: [(&str, u32); 10] = [
     ("signing", 0),
     ("digital signature", 0),
@@ -184,7 +185,8 @@ const KEY_USAGES: [(&str, u32); 10] = [
     ("decipher only", 8),
 ];
 
-/// Usages that are extended ones, in the order of the real signer.
+/// The usages that map to extended key usage OIDs, in the order that kube-controller-manager writes
+/// them.
 const PURPOSES: [(&str, &[u64]); 13] = [
     ("any", &[2, 5, 29, 37, 0]),
     ("server auth", &[1, 3, 6, 1, 5, 5, 7, 3, 1]),
@@ -201,7 +203,7 @@ const PURPOSES: [(&str, &[u64]); 13] = [
     ("netscape sgc", &[2, 16, 840, 1, 113_730, 4, 1]),
 ];
 
-/// An extension 2.5.29.`last`.
+/// Writes the extension with the OID 2.5.29.`last`.
 fn extension(
     writer: DERWriter<'_>,
     last: u64,
@@ -217,13 +219,13 @@ fn extension(
     });
 }
 
-/// A list of bits, without the zeros at its end.
+/// Writes a bit string without its trailing zero bits.
 fn write_bits(writer: DERWriter<'_>, bits: u16) {
     let count = (u16::BITS - bits.trailing_zeros()) as usize;
     writer.write_bitvec_bytes(&bits.to_be_bytes()[..count.div_ceil(8)], count);
 }
 
-/// Compat: years until 2049 have two digits.
+/// Writes a certificate time. Compat: years up to 2049 use UTCTime, which has two-digit years.
 fn write_time(writer: DERWriter<'_>, seconds: i64) {
     let time = jiff::Timestamp::from_second(seconds).unwrap_or(jiff::Timestamp::MAX);
     let time = time.to_zoned(jiff::tz::TimeZone::UTC);
@@ -234,17 +236,18 @@ fn write_time(writer: DERWriter<'_>, seconds: i64) {
     write_as(writer, tag, time.strftime(form).to_string().as_bytes());
 }
 
-/// A value with a tag of its own.
+/// Writes bytes as a DER value with the given tag.
 fn write_as(writer: DERWriter<'_>, tag: Tag, value: &[u8]) {
     writer.write_tagged_implicit(tag, |writer| writer.write_bytes(value));
 }
 
-/// Returns the attributes 2.5.4.x of the certificate's subject. The user and the groups are the
-/// fields that approvers have judged.
+/// Returns the attributes 2.5.4.x of the certificate's subject. The user and the groups come from
+/// the fields that approvers have checked.
 ///
 /// *Source*: Go's `pkix.Name`, which has this order and drops all other attributes.
 fn signed_attributes(request: &CertificateRequest) -> Vec<(u8, Vec<&str>)> {
-    // Country, province, locality, street and postal code come first; 11 is the unit.
+    // Country, province, locality, street and postal code come first; 11 is the organizational
+    // unit.
     let order = [6, 8, 7, 9, 17, ORGANIZATION, 11, COMMON_NAME, SERIAL_NUMBER];
     let values = |number: u8| -> Vec<&str> {
         let single = match number {
@@ -303,7 +306,7 @@ mod tests {
         let mut params = CertificateParams::new(Vec::new()).expect("no names");
         params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
         params.not_before = rcgen::date_time_ymd(2020, 1, 1);
-        // 1,893,456,000 seconds.
+        // This date is Unix time 1,893,456,000.
         params.not_after = rcgen::date_time_ymd(2030, 1, 1);
         let certificate = params.self_signed(&key).expect("signed");
         let authority = Authority::from_pem(&certificate.pem(), &key.serialize_pem());

@@ -1,6 +1,6 @@
-//! Reads an X.509 certificate. Reading does not verify it.
+//! Parses X.509 certificates without verifying them.
 //!
-//! Invariant: a certificate that Go's `x509.ParseCertificate` rejects is not read.
+//! Invariant: a certificate that Go's `x509.ParseCertificate` rejects is rejected too.
 
 use std::ops::Range;
 
@@ -19,21 +19,21 @@ const GENERALIZED_TIME: u8 = 0x18;
 /// The content of a certificate.
 #[derive(Debug, Clone)]
 pub struct Certificate {
-    /// The owner.
+    /// The subject to which the certificate was issued.
     pub subject: Subject,
-    /// The CA that claims to have signed it.
+    /// The name of the CA that claims to have signed the certificate.
     pub issuer: Subject,
-    /// The alternative names.
+    /// The subject alternative names.
     pub names: Vec<AlternativeName>,
-    /// When it is valid. *Units*: seconds of Unix time.
+    /// The validity period. *Units*: seconds of Unix time.
     pub validity: Range<i64>,
-    /// Whether its basic constraints name it a CA.
+    /// Whether the basic constraints mark the certificate as a CA.
     pub is_ca: bool,
     /// The serial number, without leading zeros.
     pub serial: Vec<u8>,
     /// The SubjectPublicKeyInfo.
     pub key: Vec<u8>,
-    /// 1, 2 or 3.
+    /// The X.509 version: 1, 2 or 3.
     pub(crate) version: usize,
     pub(crate) extensions: Extensions,
     pub(crate) raw_subject: Vec<u8>,
@@ -72,7 +72,7 @@ impl Certificate {
         Self::from_der(crate::pem::certificates(file.as_bytes()).ok()?.first()?)
     }
 
-    /// Whether the certificate names this CA as its issuer and carries its signature.
+    /// Returns whether the certificate names this CA as its issuer and carries the CA's signature.
     #[must_use]
     pub fn is_signed_by(&self, ca: &Certificate) -> bool {
         self.issuer == ca.subject && self.check_signature(&ca.key).is_some()
@@ -139,7 +139,7 @@ impl<'a> CertificateFields<'a> {
 
     fn validity(&self) -> Option<Range<i64>> {
         let [first, last] = self.times.fields()?;
-        // X.509's last second is a valid one.
+        // The X.509 validity period includes its last second, but the range excludes its end.
         Some(read_time(first)?..read_time(last)? + 1)
     }
 

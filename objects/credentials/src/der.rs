@@ -14,10 +14,10 @@ pub(crate) const SET: u8 = 0x31;
 /// The constructed tag `[0]`.
 pub(crate) const CONTEXT_0: u8 = 0xa0;
 
-/// One value.
+/// One DER value: a tag, a length and the content.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Element<'a> {
-    /// The whole first byte, so that the class is part of every comparison.
+    /// The tag as the whole first byte, so that the tag class is part of every comparison.
     pub(crate) tag: u8,
     pub(crate) content: &'a [u8],
     /// The content with its tag and length.
@@ -57,7 +57,7 @@ impl<'a> Element<'a> {
     }
 
     /// Returns the content of an object identifier. Only the shortest encoding is valid, so
-    /// identifiers can be compared as bytes. Compat: Go limits each number to 31 bits.
+    /// identifiers can be compared as bytes. Compat: Go limits each component to 31 bits.
     pub(crate) fn oid(self) -> Option<&'a [u8]> {
         let is_small = |number: &[u8]| number.len() < 5 || (number.len() == 5 && number[0] < 0x88);
         self.long_oid().filter(|bytes| bytes.split_inclusive(|byte| *byte < 0x80).all(is_small))
@@ -70,7 +70,7 @@ impl<'a> Element<'a> {
         (*bytes.last()? < 0x80 && numbers.all(|number| number[0] != 0x80)).then_some(bytes)
     }
 
-    /// Returns the identifier of an algorithm, which at most one parameter follows.
+    /// Returns the OID of an AlgorithmIdentifier, which may have at most one parameter.
     pub(crate) fn algorithm(self) -> Option<&'a [u8]> {
         let ([kind] | [kind, _]) = self.children(SEQUENCE)?[..] else { return None };
         kind.oid()

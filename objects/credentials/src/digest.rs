@@ -1,4 +1,4 @@
-//! Digests in the names of objects, and signatures by a shared secret.
+//! Hashes for object names, and HMAC signatures with a shared secret.
 
 use aws_lc_rs::hmac;
 use base64::Engine as _;
@@ -6,12 +6,13 @@ use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use serde_json::json;
 use sha2::{Digest as _, Sha256};
 
-/// SHA-256 in lower-case hexadecimal digits.
+/// Returns the SHA-256 hash in lower-case hexadecimal.
 pub fn sha256_hex(bytes: &[u8]) -> String {
     format!("{:x}", Sha256::digest(bytes))
 }
 
-/// A JSON Web Signature by HS256 that leaves its content out. *Source*: RFC 7515, appendix F.
+/// Returns a detached HS256 JSON Web Signature, which omits its content. *Source*: RFC 7515,
+/// appendix F.
 pub fn detached_signature(content: &str, key_id: &str, secret: &str) -> String {
     let header = URL_SAFE_NO_PAD.encode(json!({"alg": "HS256", "kid": key_id}).to_string());
     let signed = format!("{header}.{}", URL_SAFE_NO_PAD.encode(content));

@@ -1,7 +1,7 @@
 //! The uses of a certificate's key in a TLS handshake.
 //!
 //! rustls has the same functions, but they reject a certificate of version 1 before they reach its
-//! key. Invariant: these functions say nothing about whether a certificate is trusted.
+//! key. Invariant: these functions do not check whether a certificate is trusted.
 
 use rustls::client::danger::HandshakeSignatureValid;
 use rustls::crypto::{CryptoProvider, aws_lc_rs, verify_tls13_signature_with_raw_key};
@@ -30,7 +30,7 @@ pub fn certified_key(
 
 /// Verifies that the peer of a TLS 1.2 connection holds the key of its certificate.
 ///
-/// *Errors*: it does not, or it used a scheme that was not offered.
+/// *Errors*: the signature is invalid, or uses a scheme that was not offered.
 pub fn verify_tls12_signature(
     message: &[u8],
     leaf: &CertificateDer<'_>,
@@ -42,7 +42,8 @@ pub fn verify_tls12_signature(
     let (_, algorithms) = schemes
         .find(|(scheme, _)| *scheme == signed.scheme)
         .ok_or(PeerMisbehaved::SignedHandshakeWithUnadvertisedSigScheme)?;
-    // In TLS 1.2 a scheme does not name the curve.
+    // In TLS 1.2, a signature scheme does not specify the curve, so select the algorithm by the
+    // key.
     let algorithm = algorithms.iter().find(|it| *it.public_key_alg_id() == *kind);
     match algorithm.map(|it| it.verify_signature(&bits, message, signed.signature())) {
         Some(Ok(())) => Ok(HandshakeSignatureValid::assertion()),
@@ -52,7 +53,7 @@ pub fn verify_tls12_signature(
 
 /// Verifies that the peer of a TLS 1.3 connection holds the key of its certificate.
 ///
-/// *Errors*: it does not, or it used a scheme that was not offered.
+/// *Errors*: the signature is invalid, or uses a scheme that was not offered.
 pub fn verify_tls13_signature(
     message: &[u8],
     leaf: &CertificateDer<'_>,

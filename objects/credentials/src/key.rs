@@ -17,13 +17,13 @@ use crate::key_info::{Algorithm, info, parts, rsa_numbers};
 use crate::pem::{self, Block, PemError};
 use crate::token_keys::{Method, Signer, Verifier};
 
-/// A text that holds no usable key.
+/// An error for PEM data that contains no usable key.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub enum KeyError {
-    /// There is no private key, or one of another sort.
+    /// The data contains no private key of a supported type.
     #[error("data does not contain a valid RSA or ECDSA private key")]
     NotPrivate,
-    /// There is no public key, or one of another sort.
+    /// The data contains no public key of a supported type.
     #[error("data does not contain any valid RSA or ECDSA public keys")]
     NotPublic,
     /// The file is damaged, or the key is encrypted.
@@ -32,7 +32,7 @@ pub enum KeyError {
 }
 
 impl Algorithm {
-    /// How it signs tokens.
+    /// Returns the JWT signing method for this algorithm.
     fn method(self) -> Method {
         match self {
             Self::Rsa => Method::RS256,
@@ -43,7 +43,7 @@ impl Algorithm {
     }
 }
 
-/// A key that verifies.
+/// A public key that verifies signatures.
 #[derive(Debug, Clone)]
 pub struct PublicKey {
     algorithm: Algorithm,
@@ -62,8 +62,8 @@ impl PublicKey {
         Some(PublicKey { algorithm, bits, id, token_verifier })
     }
 
-    /// Reads every key of a PEM text: public keys, those of certificates, and those that private
-    /// keys have.
+    /// Reads all public keys from PEM text, including the keys in certificates and the public parts
+    /// of private keys.
     ///
     /// *Errors*: the text contains no such key.
     pub fn read_all(pem: &str) -> Result<Vec<Self>, KeyError> {
@@ -96,13 +96,13 @@ impl PublicKey {
         info(self.algorithm, &self.bits)
     }
 
-    /// What tokens call it: a digest of the key.
+    /// Returns the key ID that tokens carry, which is a hash of the key.
     #[must_use]
     pub fn id(&self) -> &str {
         &self.id
     }
 
-    /// The name of its algorithm, as `RS256`.
+    /// Returns the JWT name of the key's algorithm, such as `RS256`.
     #[must_use]
     pub fn algorithm(&self) -> &'static str {
         self.algorithm.method().name()
@@ -122,7 +122,7 @@ impl PublicKey {
         &self.token_verifier
     }
 
-    /// The key as a JSON Web Key.
+    /// Returns the key as a JSON Web Key.
     #[must_use]
     pub fn to_jwk(&self) -> Value {
         let encode = |bytes: &[u8]| URL_SAFE_NO_PAD.encode(bytes);
@@ -132,7 +132,7 @@ impl PublicKey {
             return json!({"use": "sig", "kty": "RSA", "kid": id, "alg": algorithm,
                 "n": encode(&modulus), "e": encode(&exponent)});
         };
-        // The first byte says that both coordinates follow.
+        // Skip the first byte, which marks an uncompressed point with both coordinates.
         let (x, y) =
             self.bits.get(1..).unwrap_or_default().split_at_checked(half).unwrap_or_default();
         json!({"use": "sig", "kty": "EC", "kid": id, "crv": curve, "alg": algorithm,
@@ -140,7 +140,7 @@ impl PublicKey {
     }
 }
 
-/// A key that signs.
+/// A private key that signs tokens and certificates.
 #[derive(Debug, Clone)]
 pub struct SigningKey {
     signer: Arc<dyn rustls::sign::SigningKey>,
@@ -171,15 +171,15 @@ impl SigningKey {
         &self.token_signer
     }
 
-    /// What verifies its signatures.
+    /// Returns the public key that verifies this key's signatures.
     #[must_use]
     pub fn public(&self) -> &PublicKey {
         &self.public
     }
 
-    /// Signs, in the form of certificates.
+    /// Signs a message, in the signature format of X.509 certificates.
     ///
-    /// *Errors*: the machine has no randomness.
+    /// *Errors*: the system cannot provide random bytes.
     pub(crate) fn sign(&self, message: &[u8]) -> Result<Vec<u8>, rustls::Error> {
         let signer = self.signer.choose_scheme(&[self.public.algorithm.scheme()]);
         signer.expect("the algorithm is the key's own").sign(message)
@@ -211,7 +211,7 @@ mod tests {
         assert_eq!(key.public().algorithm(), "RS256");
         let jwk = key.public().to_jwk();
         assert_eq!(jwk["e"], "AQAB");
-        // 2048 bits.
+        // 342 base64 characters encode a modulus of 2048 bits.
         assert_eq!(jwk["n"].as_str().map(str::len), Some(342));
     }
 

@@ -7,7 +7,7 @@ use rustls::pki_types::{AlgorithmIdentifier, SignatureVerificationAlgorithm, alg
 
 use crate::der::{self, Element};
 
-/// How a key signs.
+/// The signature algorithm of a key.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Algorithm {
     Rsa,
@@ -19,7 +19,7 @@ pub(crate) enum Algorithm {
 impl Algorithm {
     pub(crate) const ALL: [Self; 4] = [Self::Rsa, Self::P256, Self::P384, Self::P521];
 
-    /// How certificates name keys of it.
+    /// Returns the X.509 algorithm identifier for public keys of this type.
     pub(crate) fn of_keys(self) -> AlgorithmIdentifier {
         match self {
             Self::Rsa => alg_id::RSA_ENCRYPTION,
@@ -29,7 +29,7 @@ impl Algorithm {
         }
     }
 
-    /// How certificates name its signatures.
+    /// Returns the X.509 algorithm identifier for signatures by keys of this type.
     pub(crate) fn of_signatures(self) -> AlgorithmIdentifier {
         match self {
             Self::Rsa => alg_id::RSA_PKCS1_SHA256,
@@ -48,7 +48,7 @@ impl Algorithm {
         }
     }
 
-    /// The name of the curve, and the length of a coordinate in bytes. None for RSA.
+    /// Returns the name of the curve and the length of a coordinate in bytes, or `None` for RSA.
     pub(crate) fn curve(self) -> Option<(&'static str, usize)> {
         match self {
             Self::Rsa => None,
@@ -59,8 +59,8 @@ impl Algorithm {
     }
 }
 
-/// What verifies signatures of a kind that keys of a kind make. Both are named as in certificates,
-/// without the outermost tag. SHA-1, MD5 and RSA keys below 2048 bits verify nothing.
+/// Returns the verification algorithm for a key type and a signature type. Both are X.509 algorithm
+/// identifiers without the outermost tag. SHA-1, MD5 and RSA keys below 2048 bits never verify.
 pub(crate) fn verifier(
     key: &[u8],
     signature: &[u8],
@@ -73,8 +73,8 @@ pub(crate) fn verifier(
     })
 }
 
-/// Compares two encodings of an algorithm. Signers differ in whether they write a NULL parameter.
-/// The recursion is as deep as `known`.
+/// Compares two encodings of an algorithm identifier, ignoring a NULL parameter, which only some
+/// signers write. The depth of `known` bounds the recursion.
 fn is_same_algorithm(known: &[u8], given: &[u8]) -> bool {
     let [Some(known), Some(given)] = [known, given].map(|content| {
         let mut values = Element::read_all(content)?;
@@ -92,21 +92,21 @@ fn is_same_algorithm(known: &[u8], given: &[u8]) -> bool {
     known.len() == given.len() && known.iter().zip(&given).all(is_same)
 }
 
-/// A SubjectPublicKeyInfo in its parts: the kind of the key, and the key.
+/// Splits a SubjectPublicKeyInfo into its algorithm identifier and its key bits.
 pub(crate) fn parts(info: &[u8]) -> Option<(Vec<u8>, Vec<u8>)> {
     let [kind, key] = Element::read(info)?.fields()?;
     kind.algorithm()?;
     Some((kind.content.to_vec(), key.whole_bytes()?.to_vec()))
 }
 
-/// Whether a SubjectPublicKeyInfo is valid. Compat: as in Go, a key of an unknown type is valid,
-/// but one on an unknown curve is not.
+/// Returns whether a SubjectPublicKeyInfo is valid. Compat: as in Go, a key of an unknown type is
+/// valid, but a key on an unknown curve is not.
 pub(crate) fn is_well_formed(info: &[u8]) -> bool {
-    /// 1.3.132.0.33, with its tag and length.
+    /// The OID of the curve P-224, 1.3.132.0.33, with its tag and length.
     const P224: &[u8] = &[0x06, 0x05, 0x2b, 0x81, 0x04, 0x00, 0x21];
     let Some((kind, bits)) = parts(info) else { return false };
     let is = |id: AlgorithmIdentifier| *id == *kind;
-    // The first value of an identifier is the type, whose second byte is its length.
+    // An algorithm identifier starts with the OID of the key type, whose second byte is its length.
     let has_type_of = |id: AlgorithmIdentifier| kind.starts_with(&id[..2 + usize::from(id[1])]);
     let is_point = |curve: &'static EcdsaVerificationAlgorithm| {
         bits.starts_with(&[4]) && ParsedPublicKey::new(curve, &bits).is_ok()
@@ -128,7 +128,7 @@ fn is_rsa_key(key: &[u8]) -> Option<()> {
     (der::unsigned(modulus.expect(der::INTEGER)?)? != [0] && exponent.count()? > 0).then_some(())
 }
 
-/// A public key in the envelope of certificates.
+/// Encodes a public key as a SubjectPublicKeyInfo.
 pub(crate) fn info(algorithm: Algorithm, key: &[u8]) -> Vec<u8> {
     yasna::construct_der(|writer| {
         writer.write_sequence(|writer| {
@@ -138,7 +138,7 @@ pub(crate) fn info(algorithm: Algorithm, key: &[u8]) -> Vec<u8> {
     })
 }
 
-/// The modulus and the exponent, without leading zeros.
+/// Returns the modulus and the exponent of an RSA key, without leading zeros.
 pub(crate) fn rsa_numbers(key: &[u8]) -> Option<(Vec<u8>, Vec<u8>)> {
     let parsed = yasna::parse_der(key, |reader| {
         reader.read_sequence(|reader| {

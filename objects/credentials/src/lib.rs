@@ -1,9 +1,10 @@
-//! Keys, tokens and certificates: read, signed and checked.
+//! Parses, signs and verifies keys, tokens and certificates.
 //!
-//! The API server and the controllers share it: both sign tokens of service accounts, and what one
-//! signs the other checks. So do all ports and clients of TLS: they verify chains alike.
+//! The API server and the controllers share this crate: both sign service account tokens, and one
+//! side verifies what the other signs. All TLS listeners and clients use it too, so that they
+//! verify chains in the same way.
 //!
-//! Must not know: who may have what. Only `reload` reads files and a clock.
+//! Must not know: authorization. Only `reload` reads files and a clock.
 
 pub mod authority;
 pub mod certificate;

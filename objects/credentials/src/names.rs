@@ -8,21 +8,21 @@ use std::net::{IpAddr, Ipv6Addr};
 
 use crate::der::{self, Element};
 
-/// The last numbers of the attributes 2.5.4.x.
+/// The last components of the OIDs 2.5.4.x of the subject attributes.
 pub(crate) const COMMON_NAME: u8 = 3;
 pub(crate) const SERIAL_NUMBER: u8 = 5;
 pub(crate) const ORGANIZATION: u8 = 10;
-/// The encoding of 2.5.4.
+/// The DER encoding of the OID prefix 2.5.4.
 pub(crate) const ATTRIBUTE_PREFIX: [u8; 2] = [0x55, 0x04];
-/// 1.3.6.1.4.1.57683.2, in which Kubernetes keeps a user's UID.
+/// The OID 1.3.6.1.4.1.57683.2 of the subject attribute in which Kubernetes stores a user's UID.
 const UID: &[u8] = &[0x2b, 0x06, 0x01, 0x04, 0x01, 0x83, 0xc2, 0x53, 0x02];
-/// 2.5.29.17
+/// The OID `subjectAltName`, 2.5.29.17.
 const SUBJECT_ALT_NAME: &[u8] = &[0x55, 0x1d, 0x11];
 
 /// The subject or the issuer of a certificate.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Subject {
-    /// Identifiers and values in their order, with multi-valued components flattened.
+    /// The attribute OIDs and values in order, with multi-valued components flattened.
     attributes: Vec<(Vec<u8>, String)>,
 }
 
@@ -67,7 +67,7 @@ impl Subject {
     }
 }
 
-/// Whether a byte may be part of a PrintableString.
+/// Returns whether a byte may be part of a PrintableString.
 pub(crate) fn is_printable(byte: &u8) -> bool {
     byte.is_ascii_alphanumeric() || b" '()+,-./:=?".contains(byte)
 }
@@ -78,17 +78,17 @@ fn decode_string(value: Element<'_>) -> Option<String> {
         bytes.iter().all(is_valid).then(|| bytes.iter().copied().map(char::from).collect())
     };
     match value.tag {
-        // UTF8String
+        // The ASN.1 type UTF8String.
         0x0c => String::from_utf8(bytes.to_vec()).ok(),
-        // NumericString
+        // The ASN.1 type NumericString.
         0x12 => latin1_if(|byte| byte.is_ascii_digit() || *byte == b' '),
-        // PrintableString, with the two more characters that Go tolerates
+        // The ASN.1 type PrintableString, with the two extra characters that Go tolerates.
         0x13 => latin1_if(|byte| is_printable(byte) || b"*&".contains(byte)),
-        // T61String
+        // The ASN.1 type T61String, read as Latin-1.
         0x14 => latin1_if(|_| true),
-        // IA5String
+        // The ASN.1 type IA5String, which is ASCII.
         0x16 => latin1_if(u8::is_ascii),
-        // BMPString: UCS-2, perhaps with a terminator
+        // The ASN.1 type BMPString: UCS-2 with an optional terminator.
         0x1e => {
             let units = bytes.strip_suffix(&[0, 0]).unwrap_or(bytes).chunks(2);
             let decode = |unit: &[u8]| match u16::from_be_bytes(unit.try_into().ok()?) {
@@ -101,7 +101,7 @@ fn decode_string(value: Element<'_>) -> Option<String> {
     }
 }
 
-/// A name that a certificate is valid for besides its subject's.
+/// A subject alternative name of a certificate.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum AlternativeName {
     /// An email address.
@@ -125,7 +125,7 @@ impl AlternativeName {
         }
     }
 
-    /// Returns the address, if the name is one.
+    /// Returns the IP address if the name is an IP address.
     #[must_use]
     pub fn ip(&self) -> Option<IpAddr> {
         let Self::Ip(bytes) = self else { return None };
@@ -133,14 +133,14 @@ impl AlternativeName {
         v4.or_else(|_| <[u8; 16]>::try_from(&bytes[..]).map(IpAddr::from)).ok()
     }
 
-    /// Whether a certificate may hold the name.
+    /// Returns whether the name is valid in a certificate.
     pub(crate) fn is_well_formed(&self) -> bool {
         let Self::Uri(uri) = self else { return true };
         uri_host(uri).is_some_and(is_domain)
     }
 }
 
-/// Whether a text is empty, or consists of labels of visible characters.
+/// Returns whether a text is empty or consists of dot-separated labels of visible characters.
 pub(crate) fn is_domain(text: &str) -> bool {
     let is_label = |it: &str| !it.is_empty() && it.bytes().all(|byte| byte.is_ascii_graphic());
     text.is_empty() || text.split('.').all(is_label)

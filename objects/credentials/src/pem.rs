@@ -14,7 +14,7 @@ const BEGIN: &str = "-----BEGIN ";
 const END: &str = "-----END ";
 const DASHES: &str = "-----";
 
-/// Why a text cannot be used. No message shows the content of a key.
+/// An error from reading PEM data. No message shows the content of a key.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub enum PemError {
     /// A block is cut off, or its content is not base64.
@@ -28,7 +28,7 @@ pub enum PemError {
     Encrypted,
 }
 
-/// One block.
+/// One PEM block.
 #[derive(Clone, PartialEq, Eq)]
 pub struct Block {
     /// The type, such as `CERTIFICATE`.
@@ -63,7 +63,7 @@ fn read_block<'a>(first: &[u8], lines: &mut impl Iterator<Item = &'a [u8]>) -> O
             return Some(Block { label: label.to_owned(), has_headers, contents });
         }
         if !has_content && line.contains(&b':') {
-            // Go would start a new block here.
+            // Go's parser would start a new block at this line, so treat the block as damaged.
             if String::from_utf8_lossy(line).contains(BEGIN.trim_end()) {
                 return None;
             }
@@ -76,8 +76,8 @@ fn read_block<'a>(first: &[u8], lines: &mut impl Iterator<Item = &'a [u8]>) -> O
     None
 }
 
-/// Returns the blocks of a file. Editors on Windows put a byte order mark before the first block,
-/// and joining such files puts one before others.
+/// Returns the blocks of a file, ignoring byte order marks. Editors on Windows put a mark before
+/// the first block, and concatenating such files puts marks before later blocks.
 ///
 /// *Errors*: a block is damaged.
 pub fn file_blocks(file: &[u8]) -> Result<Vec<Block>, PemError> {
@@ -105,7 +105,8 @@ impl Block {
         self.label.ends_with("PRIVATE KEY")
     }
 
-    /// Compat: as in Go, the content decides the encoding, not the label.
+    /// Converts the block to a private key. Compat: as in Go, the content determines the encoding,
+    /// not the label.
     pub(crate) fn into_private_key(self) -> Result<PrivateKeyDer<'static>, PemError> {
         if self.has_headers || self.label.starts_with("ENCRYPTED") {
             return Err(PemError::Encrypted);
@@ -114,7 +115,7 @@ impl Block {
     }
 }
 
-/// Writes one block.
+/// Encodes one PEM block.
 #[must_use]
 pub fn encode(label: &str, der: &[u8]) -> String {
     // 48 bytes make a line of 64 characters.
@@ -137,7 +138,7 @@ pub fn encode_private_key(key: &PrivateKeyDer<'_>) -> String {
 
 /// Moves the name of the curve from the PKCS #8 envelope into the key. *Source*: RFC 5915.
 fn pkcs8_to_sec1(pkcs8: &[u8]) -> Option<Vec<u8>> {
-    /// 1.2.840.10045.2.1
+    /// The OID `id-ecPublicKey`, 1.2.840.10045.2.1.
     const EC_PUBLIC_KEY: &[u8] = &[0x2a, 0x86, 0x48, 0xce, 0x3d, 0x02, 0x01];
     let [_version, algorithm, key] = Element::read(pkcs8)?.fields()?;
     let [kind, curve] = algorithm.fields()?;

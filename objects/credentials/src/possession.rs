@@ -1,8 +1,8 @@
 //! Proofs that a client has the private key for which it requests a certificate: a signature over a
 //! text that both sides know.
 //!
-//! Compat: what kube-apiserver takes as a proof.
-//! *Source*: `ValidatePodCertificateRequestCreate`.
+//! Compat: accepts the same proofs as kube-apiserver. *Source*:
+//! `ValidatePodCertificateRequestCreate`.
 
 use aws_lc_rs::signature::{
     RSA_PSS_2048_8192_SHA256, RsaParameters, RsaPssSaltLength, UnparsedPublicKey,
@@ -11,29 +11,29 @@ use rustls::pki_types::alg_id;
 
 use crate::key_info::{parts, rsa_numbers, verifier};
 
-/// Sizes of RSA keys that are long enough, and not so long that checking them takes long.
+/// The accepted RSA key sizes: large enough to be secure, and small enough to verify quickly.
 const MODULUS_BITS: [usize; 2] = [3072, 4096];
 /// The longest public exponent that Go reads. *Units*: bytes.
 const EXPONENT_BYTES_MAX: usize = 4;
 
-/// A key that no certificate is given for.
+/// The reason why a public key is not acceptable for a certificate.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub enum RequestedKeyError {
-    /// It is not a SubjectPublicKeyInfo, or one of an unknown curve.
+    /// The data is not a SubjectPublicKeyInfo, or the key is on an unknown curve.
     #[error("malformed")]
     Malformed,
-    /// It is of this curve.
+    /// The key is on the named curve, which is not accepted.
     #[error("curve {0}")]
     Curve(&'static str),
-    /// It is an RSA key of this many bits.
+    /// The key is an RSA key with this number of bits, which is not accepted.
     #[error("{0}-bit modulus")]
     Modulus(usize),
-    /// It is neither Ed25519 nor ECDSA nor RSA.
+    /// The key is not an Ed25519, ECDSA or RSA key.
     #[error("unknown kind")]
     Kind,
 }
 
-/// The public key of a request: a SubjectPublicKeyInfo that was found to be good enough.
+/// The public key of a certificate request, of an accepted type and size.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct RequestedKey {
     kind: Vec<u8>,
@@ -64,7 +64,8 @@ impl RequestedKey {
         Ok(Self { kind, bits })
     }
 
-    /// Whether its owner signed a message: over SHA-256 always, by RSA in the form of PSS.
+    /// Returns whether `proof` is this key's signature of `message`. ECDSA and RSA signatures use
+    /// SHA-256, and RSA uses PSS padding.
     #[must_use]
     pub fn is_proved_by(&self, message: &[u8], proof: &[u8]) -> bool {
         let by = match &self.kind {
@@ -79,11 +80,11 @@ impl RequestedKey {
     }
 }
 
-/// What is wrong with keys of a kind that is not among the good ones.
+/// Returns the error for a key whose algorithm identifier is not accepted.
 fn fault_of_kind(kind: &[u8]) -> RequestedKeyError {
-    /// id-ecPublicKey, with its tag and length.
+    /// The OID `id-ecPublicKey`, with its tag and length.
     const ECDSA: &[u8] = &[0x06, 0x07, 0x2a, 0x86, 0x48, 0xce, 0x3d, 0x02, 0x01];
-    /// The last numbers of 1.3.132.0.x.
+    /// The known but unaccepted curves, by the last component of their OIDs 1.3.132.0.x.
     const CURVES: [(u8, &str); 1] = [(33, "P-224")];
     let Some(curve) = kind.strip_prefix(ECDSA) else { return RequestedKeyError::Kind };
     let named = |last: u8| curve == [0x06, 0x05, 0x2b, 0x81, 0x04, 0x00, last];
@@ -91,9 +92,10 @@ fn fault_of_kind(kind: &[u8]) -> RequestedKeyError {
     known.map_or(RequestedKeyError::Malformed, |(_, name)| RequestedKeyError::Curve(name))
 }
 
-/// Whether an RSA key signed a message in the form of PSS, with SHA-256.
+/// Returns whether an RSA key signed a message with PSS padding and SHA-256.
 ///
-/// Compat: the two lengths of salt that Go has names for. Its default is the longest possible.
+/// Compat: accepts the two salt lengths that Go has constants for. Go's default is the longest
+/// possible salt.
 fn is_signed_by_rsa(key: &[u8], message: &[u8], signature: &[u8]) -> bool {
     static LONGEST_SALT: RsaParameters =
         RSA_PSS_2048_8192_SHA256.copy_with_pss_salt_length(RsaPssSaltLength::Max);
@@ -111,8 +113,9 @@ mod tests {
         RequestedKey::from_info(&block.expect("a block").expect("PEM").contents)
     }
 
-    /// Made by `openssl dgst -sha256 -sign` over the text `uid-1`, by RSA with
-    /// `-sigopt rsa_padding_mode:pss` and a salt as long as the digest or as it can be.
+    /// Public keys with signatures of the text `uid-1`, created by `openssl dgst -sha256 -sign`.
+    /// The RSA signatures use `-sigopt rsa_padding_mode:pss`, with a salt of digest length or of
+    /// maximum length.
     const PROOFS: [(&str, &[u8]); 5] = [
         (
             include_str!("../tests/possession/rsa.pub"),

@@ -23,10 +23,10 @@ use crate::pem::{self, PemError};
 /// How long a value is used before its files are read again.
 pub const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
-/// Why a file cannot be used. No message shows the content of a key.
+/// An error from reading a certificate or key file. No message shows the content of a key.
 #[derive(Debug, thiserror::Error)]
 pub enum FileError {
-    /// The system's error.
+    /// The operating system could not read the file.
     #[error("cannot read {}: {}", .0.display(), .1)]
     Read(PathBuf, std::io::Error),
     /// The file lacks the named content.
@@ -49,20 +49,21 @@ pub struct PairFiles {
     pub key: PathBuf,
 }
 
-/// When the first certificate of a file expires.
+/// The earliest expiry among the certificates of a file.
 #[derive(Debug, Clone)]
 pub struct Expiry {
-    /// The file.
+    /// The path of the certificate file.
     pub path: PathBuf,
-    /// Whether it is a file of trusted CAs.
+    /// Whether the file contains trusted CAs.
     pub is_ca: bool,
-    /// *Units*: Unix time in seconds.
+    /// The time of the expiry. *Units*: Unix time in seconds.
     pub not_after_s: i64,
 }
 
 /// Logs a certificate that has expired or expires soon. *Units*: seconds until its expiry.
 pub fn log_if_expiring(path: &Path, remaining_s: i64) {
-    /// The same period as in `alerts.yml`.
+    /// How long before its expiry a certificate causes a warning. `alerts.yml` uses the same
+    /// period.
     const WARNING_PERIOD_S: i64 = 14 * 24 * 3600;
     const ADVICE: &str = "write the renewed certificate to this file; no restart is needed";
     let path = path.display();
@@ -78,13 +79,13 @@ pub fn log_if_expiring(path: &Path, remaining_s: i64) {
 #[derive(Clone)]
 struct FileCopy {
     path: PathBuf,
-    /// `None` if it could not be read.
+    /// The file's content, or `None` if it could not be read.
     content: Option<Vec<u8>>,
-    /// Whether it is never read again, as is the case for a pipe.
+    /// Whether the file is never read again, as is the case for a pipe.
     is_fixed: bool,
 }
 
-/// Reads files for a [`Reloading`] value, and remembers which.
+/// Reads files for a [`Reloading`] value, and records which files were read.
 #[derive(Default)]
 pub struct FileReader {
     copies: Vec<FileCopy>,
@@ -161,7 +162,7 @@ impl FileReader {
 
 type Loader<T> = dyn Fn(&mut FileReader) -> Result<T, Box<dyn std::error::Error>> + Send + Sync;
 
-/// A value that follows the files from which it is built.
+/// A value that is rebuilt when its source files change.
 pub struct Reloading<T> {
     load: Box<Loader<T>>,
     value: RwLock<(Arc<T>, Vec<Expiry>)>,
@@ -170,7 +171,7 @@ pub struct Reloading<T> {
 impl<T: Send + Sync + 'static> Reloading<T> {
     /// Builds the value. `load` must read its files through the reader that it gets.
     ///
-    /// *Errors*: those of `load`.
+    /// *Errors*: any error of `load`.
     pub fn new<E: std::error::Error + 'static>(
         load: impl Fn(&mut FileReader) -> Result<T, E> + Send + Sync + 'static,
     ) -> Result<Arc<Self>, E> {
@@ -190,7 +191,7 @@ impl<T: Send + Sync + 'static> Reloading<T> {
         Ok(reloading)
     }
 
-    /// Reads the files again and again, until the value is dropped.
+    /// Polls the files for changes until the value is dropped.
     fn follow(weak: &Weak<Self>, mut copies: Vec<FileCopy>) {
         loop {
             std::thread::sleep(CHECK_INTERVAL);

@@ -1,7 +1,7 @@
-//! Requests for certificates, in the form of PKCS #10.
+//! Certificate signing requests in PKCS #10 format.
 //!
-//! Invariant: a request is accepted only if the key in it signed it, so that a client cannot get a
-//! certificate for a key that it does not have.
+//! Invariant: a request is accepted only if it is signed by the key that it contains, so that a
+//! client cannot get a certificate for a key that it does not have.
 
 use crate::der::{self, Element};
 use crate::key::PublicKey;
@@ -13,43 +13,43 @@ use crate::pem;
 /// 1.2.840.113549.1.9.14, the attribute that holds the requested extensions.
 const EXTENSION_REQUEST: &[u8] = &[0x2a, 0x86, 0x48, 0x86, 0xf7, 0x0d, 0x01, 0x09, 0x0e];
 
-/// Why a certificate request is invalid.
+/// The reason why a certificate request is invalid.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub enum RequestError {
-    /// It is not in the armour of PEM.
+    /// The data is not a PEM block of type `CERTIFICATE REQUEST`.
     #[error("PEM block type must be CERTIFICATE REQUEST")]
     NotPem,
-    /// Its content is something else.
+    /// The content is not a valid PKCS #10 request.
     #[error("asn1: structure error: malformed certificate request")]
     Malformed,
-    /// The kind of its signature is unknown, or no longer safe.
+    /// The signature algorithm is unknown or insecure.
     #[error("x509: cannot verify signature: algorithm unimplemented")]
     UnknownAlgorithm,
-    /// An RSA key did not sign it.
+    /// The request's RSA signature is invalid.
     #[error("crypto/rsa: verification error")]
     WrongRsaSignature,
-    /// A key of an elliptic curve did not sign it.
+    /// The request's elliptic-curve signature is invalid.
     #[error("x509: ECDSA verification failure")]
     WrongSignature,
 }
 
-/// A request, read and found to be signed by its key.
+/// A parsed certificate request whose signature has been verified.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct CertificateRequest {
     /// The subject's last common name; empty when there is none.
     pub common_name: String,
     /// The subject's organizations.
     pub organizations: Vec<String>,
-    /// Other names.
+    /// The requested subject alternative names.
     pub names: Vec<AlternativeName>,
     /// The whole subject, from which the signer takes the attributes that name no user or group.
     pub(crate) subject: Subject,
-    /// The key, as certificates hold it.
+    /// The public key, as a SubjectPublicKeyInfo.
     pub(crate) key: Vec<u8>,
 }
 
 impl CertificateRequest {
-    /// An unsigned request, for code that checks requests.
+    /// Creates an unsigned request, for code that checks requests.
     #[must_use]
     pub fn new(common_name: &str, organizations: Vec<String>, names: Vec<AlternativeName>) -> Self {
         let (subject, key) = (Subject::default(), Vec::new());
@@ -63,27 +63,27 @@ impl CertificateRequest {
         CertificateRequest { key: key.to_der(), ..self }
     }
 
-    /// Reads a request.
+    /// Parses a PEM-encoded request.
     ///
-    /// *Errors*: it is malformed, or its signature is invalid.
+    /// *Errors*: the request is malformed, or its signature is invalid.
     pub fn from_pem(pem: &[u8]) -> Result<Self, RequestError> {
         let block = pem::blocks(pem).next().and_then(Result::ok);
         let block = block.filter(|block| block.label == "CERTIFICATE REQUEST");
         Self::from_der(&block.ok_or(RequestError::NotPem)?.contents)
     }
 
-    /// Reads a request that is not in the armour of PEM.
+    /// Parses a DER-encoded request.
     ///
-    /// *Errors*: it is malformed, or its signature is invalid.
+    /// *Errors*: the request is malformed, or its signature is invalid.
     pub fn from_der(der: &[u8]) -> Result<Self, RequestError> {
         let request = parse(der).ok_or(RequestError::Malformed)?;
         check_signature(der, &request.key)?;
         Ok(request)
     }
 
-    /// The SubjectPublicKeyInfo of a request, without checking its signature.
+    /// Returns the SubjectPublicKeyInfo of a request, without checking its signature.
     ///
-    /// *Errors*: it is malformed.
+    /// *Errors*: the request is malformed.
     pub fn key_in(der: &[u8]) -> Result<Vec<u8>, RequestError> {
         parse(der).map(|request| request.key).ok_or(RequestError::Malformed)
     }

@@ -19,7 +19,7 @@ enum TrustedServers {
     OfCas(TrustedCertificates),
 }
 
-/// Verifies servers for a client.
+/// Verifies server certificates for a TLS client.
 #[derive(Debug)]
 pub struct ServerTrust {
     provider: Arc<CryptoProvider>,
@@ -44,7 +44,7 @@ impl ServerTrust {
         ServerTrust { provider, believed: TrustedServers::OfSystem, valid_for: None }
     }
 
-    /// Every certificate must name this host, in the place of the one that was dialled.
+    /// Requires every server certificate to be valid for this host instead of the dialled host.
     #[must_use]
     pub fn valid_for(self, host: Option<ServerName<'static>>) -> Self {
         ServerTrust { valid_for: host, ..self }
@@ -109,7 +109,7 @@ mod tests {
 
     use super::*;
 
-    /// A certificate of a server's own making for `name`, which is good until `year`.
+    /// Creates a self-signed certificate for `name` that expires in `year`.
     fn of_its_own_making(name: &str, year: i32) -> CertificateDer<'static> {
         let key = KeyPair::generate().expect("a key");
         let mut wanted = CertificateParams::new(vec![name.to_owned()]).expect("a name");
@@ -125,7 +125,7 @@ mod tests {
     }
 
     fn believes(trust: &ServerTrust, shown: &CertificateDer<'_>) -> bool {
-        // 2026.
+        // Verify at a fixed time in 2026.
         let now = UnixTime::since_unix_epoch(Duration::from_secs(1_780_000_000));
         let dialled = ServerName::try_from("here.example").expect("a name");
         trust.verify_server_cert(shown, &[], &dialled, &[], now).is_ok()

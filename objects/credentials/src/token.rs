@@ -10,28 +10,29 @@ use serde_json::{Value, json};
 use crate::key::{PublicKey, SigningKey};
 use crate::token_keys::{Signer, Verifier};
 
-/// A token that is refused.
+/// The reason why a token is rejected.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub enum TokenError {
-    /// It names a key that is not known.
+    /// The token's key ID matches no known key.
     #[error("invalid signature, no keys found")]
     UnknownKey,
-    /// No key made its signature. Compat: the text of kube-apiserver's library.
+    /// None of the keys verifies the token's signature. Compat: the message comes from the library
+    /// that kube-apiserver uses.
     #[error("go-jose/go-jose: error in cryptographic primitive")]
     WrongSignature,
 }
 
-/// Signs claims.
+/// Signs claims, and returns the token.
 ///
-/// *Errors*: the machine has no randomness.
+/// *Errors*: the system cannot provide random bytes.
 pub fn sign(key: &SigningKey, claims: &Value) -> Result<String, rustls::Error> {
     let header = json!({"alg": key.public().algorithm(), "kid": key.public().id()});
     encode(key.token_signer(), &header, claims)
 }
 
-/// Signs claims with a key that has no id.
+/// Signs claims with a key that has no ID.
 ///
-/// *Errors*: the machine has no randomness.
+/// *Errors*: the system cannot provide random bytes.
 pub fn sign_with(key: &Signer, claims: &Value) -> Result<String, rustls::Error> {
     encode(key, &json!({"alg": key.verifier().method().name(), "typ": "JWT"}), claims)
 }
@@ -43,7 +44,7 @@ fn encode(key: &Signer, header: &Value, claims: &Value) -> Result<String, rustls
     Ok(format!("{message}.{}", URL_SAFE_NO_PAD.encode(signed)))
 }
 
-/// A token that was read and not checked.
+/// A parsed token whose signature has not been verified.
 #[derive(Debug)]
 pub struct Token<'a> {
     message: &'a str,
@@ -54,7 +55,7 @@ pub struct Token<'a> {
 }
 
 impl<'a> Token<'a> {
-    /// Reads a token. None when the text is something else.
+    /// Parses a token. Returns `None` if the text is not a JSON Web Token.
     #[must_use]
     pub fn read(text: &'a str) -> Option<Self> {
         let (message, signature) = text.rsplit_once('.')?;
@@ -68,15 +69,15 @@ impl<'a> Token<'a> {
         claims.is_object().then_some(Token { message, algorithm, key_id, claims, signature })
     }
 
-    /// The unverified issuer.
+    /// Returns the issuer claim, which is not verified.
     #[must_use]
     pub fn claimed_issuer(&self) -> &str {
         self.claims["iss"].as_str().unwrap_or_default()
     }
 
-    /// Its claims, if one of the keys signed it.
+    /// Returns the token's claims if any of the keys signed it.
     ///
-    /// *Errors*: none did.
+    /// *Errors*: the key ID is unknown, or no key verifies the signature.
     pub fn verified(&self, keys: &[PublicKey]) -> Result<&Value, TokenError> {
         let named = |key: &&PublicKey| self.key_id.is_empty() || key.id() == self.key_id;
         let mut keys = keys.iter().filter(named).peekable();
@@ -115,7 +116,8 @@ mod tests {
     fn what_a_key_signs_it_verifies_and_no_other_does() {
         let claims = json!({"iss": "me", "sub": "you"});
         let [one, other] = keys();
-        // Numbers with leading zeros are common on P-521.
+        // Sign repeatedly to cover signature components with leading zeros, which are common on
+        // P-521.
         for _ in 0..30 {
             let text = sign(&one, &claims).expect("signed");
             let token = Token::read(&text).expect("a token");

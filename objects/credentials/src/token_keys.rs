@@ -45,7 +45,7 @@ pub enum Family {
     Ed25519,
 }
 
-/// The library's algorithms for a method.
+/// The cryptography library's algorithms for a signing method.
 enum Primitive {
     Hmac(hmac::Algorithm),
     Rsa(&'static dyn RsaEncoding, &'static signature::RsaParameters),
@@ -54,7 +54,7 @@ enum Primitive {
 }
 
 impl Method {
-    /// Returns the method of this name. `none` is not one.
+    /// Returns the signing method with this name. The name `none` is not accepted.
     #[must_use]
     pub fn from_name(name: &str) -> Option<Self> {
         use Method::{
@@ -163,7 +163,7 @@ impl Signer {
         Some(Signer { key, verifier: Verifier { method, key: public } })
     }
 
-    /// Returns the key that verifies its signatures.
+    /// Returns the key that verifies this signer's signatures.
     #[must_use]
     pub fn verifier(&self) -> &Verifier {
         &self.verifier
@@ -201,7 +201,7 @@ impl Verifier {
         (method.family() != Family::Hmac).then_some(Verifier { method, key })
     }
 
-    /// Returns the only method that it accepts.
+    /// Returns the only signing method that this key accepts.
     #[must_use]
     pub fn method(&self) -> Method {
         self.method

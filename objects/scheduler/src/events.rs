@@ -24,9 +24,11 @@ use tokio::time::Instant;
 use crate::snapshot::PodInfo;
 
 const UNSENT_MAX: usize = 20_000;
-/// Few, so that in a rush the server spends its time on bindings.
+/// The maximum number of concurrent event writes. It is small, so that under load the server spends
+/// its time on bindings.
 const CALLS_MAX: usize = 4;
-/// The API's limits, the second less the suffix.
+/// The API's size limits for an event's note and name. The name limit leaves space for the hash
+/// suffix.
 const NOTE_BYTES_MAX: usize = 1024;
 const NAME_BYTES_MAX: usize = 253 - 17;
 /// How often the count of a repeated failure is written.
@@ -54,7 +56,7 @@ pub(super) struct FailureSeries {
 }
 
 impl FailureSeries {
-    /// Returns the count if it is time to write the event.
+    /// Counts a failure, and returns the count if the event is due to be written.
     pub(super) fn count(&mut self, message: &str) -> Option<u32> {
         if self.message != message {
             *self = Self { message: message.to_owned(), ..Self::default() };
@@ -122,7 +124,8 @@ impl PodEvent {
         Self { count, ..self }
     }
 
-    /// The same event has the same name, so a repetition finds it and makes it a series.
+    /// Writes the event. Identical events get the same name, so a repeat finds the existing event
+    /// and turns it into a series.
     async fn write(&self, context: &Context) -> Result<(), tower::BoxError> {
         let pod = self.regarding.name.as_deref().unwrap_or_default();
         let stem = pod[..pod.floor_char_boundary(NAME_BYTES_MAX)].trim_end_matches(['-', '.']);

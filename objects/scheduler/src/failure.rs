@@ -1,8 +1,8 @@
-//! Writes what follows from a failed attempt: the pod's condition and event, and the deletion of
-//! its victims.
+//! Writes the results of a failed scheduling attempt: the pod's condition and event, and the
+//! deletion of its preemption victims.
 //!
 //! Invariants: a pod that has a node never gets `PodScheduled=False`. The nomination is stored
-//! before a victim is deleted, so a scheduler that starts anew keeps the room for the same pod.
+//! before a victim is deleted, so a restarted scheduler keeps the freed capacity for the same pod.
 
 use std::sync::Arc;
 
@@ -27,7 +27,8 @@ pub(super) struct FailureReport {
     pub(super) failure: SchedulingFailure,
     /// Pods of lower priority that lose their nomination for the same node.
     pub(super) displaced: Vec<Arc<PodInfo>>,
-    /// `None` if the same event was written a short time ago.
+    /// The count for the `FailedScheduling` event, or `None` if the same event was written
+    /// recently.
     pub(super) event_count: Option<u32>,
 }
 
@@ -74,7 +75,8 @@ impl FailureReport {
         let SchedulingFailure { message, triggers, preemption, .. } = &self.failure;
         let node = preemption.as_ref().map(|preemption| preemption.node.as_str());
         let old = pods::condition(pod, "PodScheduled").filter(|old| old.status == "False");
-        // A new message is always written, as the cached pod may not show the one before it yet.
+        // A new message is always written, because the cached pod may not show the previous message
+        // yet.
         let is_current = self.event_count != Some(1)
             && nominated_node(pod) == node
             && old.is_some_and(|old| {

@@ -1,4 +1,5 @@
-//! Applies changes of the cluster to the snapshot and the queue, and wakes the pods they may help.
+//! Applies cluster changes to the snapshot and the queue, and requeues the pods that a change may
+//! make schedulable.
 
 use std::sync::Arc;
 
@@ -15,7 +16,8 @@ use crate::snapshot::{PodInfo, nominated_node};
 use crate::watches::SchedulerInput;
 
 impl Scheduler {
-    /// Applies what has come so far. Lists have no order, so pods are queued by their age.
+    /// Applies the inputs from the initial lists. The lists are unordered, so pods are queued by
+    /// creation time.
     pub(super) fn apply_first_lists(&mut self) {
         let mut inputs: Vec<_> = std::iter::from_fn(|| self.inbox.try_recv().ok()).collect();
         inputs.sort_by_key(|input| match input {
@@ -59,7 +61,7 @@ impl Scheduler {
                 self.devices.set_allocation(key, claim.as_deref().and_then(claims::allocation));
                 Trigger::Devices
             }
-            // These two may also provide an extended resource that no node has.
+            // The next two inputs may also make an extended resource available that no node has.
             SchedulerInput::DeviceClass(change) => {
                 self.devices.apply_class(&change);
                 self.queue.wake(Trigger::Room);
@@ -156,13 +158,14 @@ impl Scheduler {
     }
 }
 
-/// What filters read of a node. A heartbeat changes none of it.
+/// Returns the parts of a node that filters read. A heartbeat changes none of these parts.
 fn node_offer(node: &Node) -> impl PartialEq {
     let status = node.status.as_ref().map(|it| (&it.allocatable, &it.declared_features));
     (&node.spec, node.labels(), status)
 }
 
-/// What filters read of a pod. The scheduler's own writes change none of it.
+/// Returns the parts of a pod that filters read. The scheduler's own writes change none of these
+/// parts.
 fn pod_needs(pod: &Pod) -> impl PartialEq {
     (
         &pod.spec,

@@ -44,14 +44,15 @@ use writer::SchedulerWriter;
 
 pub use framework::config::{SchedulerConfig, SchedulerConfigError};
 
-/// Schedules until shutdown.
+/// Runs the scheduler until shutdown.
 pub async fn run(context: Context, config: SchedulerConfig) {
     for field in &config.ignored_fields {
         tracing::warn!(field, "this field of the scheduler's configuration has no effect");
     }
     let (runtime, stop) = (tokio::runtime::Handle::current(), context.shutdown.child_token());
     let _stops_when_dropped = stop.clone().drop_guard();
-    // Decisions are computation, for devices up to seconds of it: they get a thread of their own.
+    // Scheduling is CPU-bound, and device allocation can take seconds, so the scheduler gets its
+    // own thread.
     let health = supervise::current();
     let thread = tokio::task::spawn_blocking(move || {
         runtime.block_on(health.supervise(async {
@@ -75,7 +76,7 @@ struct Scheduler {
     snapshot: Snapshot,
     volumes: VolumeReservations,
     devices: DeviceInventory,
-    /// Bindings under way that wait for volumes or devices, by the uid of the pod.
+    /// The bindings in progress that wait for volumes or devices, by pod UID.
     slow_bindings: HashMap<String, Arc<Placement>>,
     search_start: usize,
 }
@@ -108,7 +109,7 @@ impl Scheduler {
             }
             if let Some(pod) = self.queue.pop() {
                 self.schedule_guarded(pod).await;
-                // Lets `run` notice a shutdown.
+                // Yield, so that `run` can notice a shutdown.
                 tokio::task::yield_now().await;
                 continue;
             }
@@ -123,7 +124,7 @@ impl Scheduler {
         }
     }
 
-    /// A pod whose decision panics is tried again after its backoff.
+    /// Schedules a pod. If scheduling panics, the pod is retried after its backoff.
     async fn schedule_guarded(&mut self, pod: Arc<PodInfo>) {
         if supervise::current().guard_async(&pod.key, self.schedule(pod.clone())).await.is_none() {
             self.queue.park(&pod.uid, &[]);
@@ -138,7 +139,8 @@ impl Scheduler {
         }
     }
 
-    /// `None` if the pod's ResourceClaims do not exist yet.
+    /// Chooses a placement for the pod. Returns `None` if the pod's ResourceClaims do not exist
+    /// yet.
     async fn decide(&mut self, pod: &Arc<PodInfo>) -> Result<Option<Placement>, SchedulingFailure> {
         let profile = self.config.profiles.get(pod.scheduler_name());
         let profile = profile.expect("only pods with a profile enter the queue");
@@ -196,7 +198,7 @@ impl Scheduler {
             // If the abort came too late, the preemptor has to choose its victims again.
             self.queue.wake(Trigger::Room);
         }
-        // A pod that has left the queue is gone, or bound after all.
+        // A pod that is not in the queue any more was deleted, or was bound despite the error.
         if let (Err(error), Some(entry)) = (outcome, self.queue.entry(uid)) {
             let pod = entry.pod.clone();
             self.snapshot.remove(uid);

@@ -1,9 +1,10 @@
-//! The pods that wait for a node: higher priority first, then in the order of arrival
-//! (kube-scheduler's `PrioritySort`).
+//! The scheduling queue of pods that wait for a node: higher priority first, then in order of
+//! arrival (kube-scheduler's `PrioritySort`).
 //!
-//! Invariants: a pod that was popped is not returned again before it is parked. A change between
-//! the pop and the parking wakes the pod as a later change would. A woken pod whose back-off has
-//! not ended comes after all others; after an error it waits for the whole back-off.
+//! Invariants: a popped pod is not returned again until it is parked (put back as unschedulable). A
+//! change between the pop and the parking wakes the pod, just as a later change would. A woken pod
+//! that is still in backoff comes after all other pods; after an error, the pod waits for the whole
+//! backoff.
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet, HashMap};
@@ -15,7 +16,7 @@ use tokio::time::Instant;
 use crate::events::FailureSeries;
 use crate::snapshot::PodInfo;
 
-/// How long a pod stays parked if nothing changes.
+/// How long an unschedulable pod stays parked before it is retried even though nothing changed.
 const PARKED_MAX: Duration = Duration::from_secs(300);
 
 /// A kind of change that may let a rejected pod fit.
@@ -25,25 +26,25 @@ pub(crate) enum Trigger {
     Node,
     /// A pod left its node, became smaller, or lost its nomination.
     Room,
-    /// Labels appeared in a topology domain or left it.
+    /// Pod labels appeared in a topology domain or disappeared from it.
     Topology,
     Storage,
     Devices,
 }
 
-/// Whether the pod is backing off, its priority, and its turn.
+/// The sort key of a ready pod: whether it is in backoff, its priority, and its arrival order.
 type QueueRank = (bool, Reverse<i32>, u64);
 
 #[derive(Debug)]
 pub(super) struct PodQueue {
     backoff_first: Duration,
     backoff_max: Duration,
-    /// By uid, which is also what the collections below hold.
+    /// The queued pods by UID. The collections below refer to pods by UID too.
     pods: HashMap<String, QueueEntry>,
     ready: BTreeMap<QueueRank, String>,
     timers: BTreeSet<(Instant, String)>,
     parked: BTreeMap<Trigger, BTreeSet<String>>,
-    /// Counts arrivals, pops and triggers, to order them.
+    /// A logical clock that orders arrivals, pops and triggers.
     clock: u64,
     last_triggered: BTreeMap<Trigger, u64>,
 }
@@ -52,11 +53,12 @@ pub(super) struct PodQueue {
 pub(super) struct QueueEntry {
     pub(super) pod: Arc<PodInfo>,
     pub(super) series: FailureSeries,
-    /// The clock at its arrival or last pop.
+    /// The logical clock at the pod's arrival or last pop.
     turn: u64,
     failures: u32,
     backoff_end: Instant,
-    /// Both are `None` between a pop and the parking.
+    /// The pod's key in `ready`. This field and `timer` are both `None` from a pop until the pod is
+    /// parked.
     rank: Option<QueueRank>,
     timer: Option<Instant>,
     changed_since_pop: bool,
@@ -76,7 +78,7 @@ impl PodQueue {
         }
     }
 
-    /// Adds or updates a pod; `may_fit_now` also wakes it.
+    /// Adds or updates a pod. If `may_fit_now` is true, also wakes the pod if it is parked.
     pub(super) fn put(&mut self, pod: Arc<PodInfo>, may_fit_now: bool) {
         let uid = pod.uid.clone();
         if let Some(entry) = self.pods.get_mut(&uid) {
@@ -128,7 +130,8 @@ impl PodQueue {
         self.timers.first().map(|(due, _)| *due)
     }
 
-    /// Takes a popped pod back until one of `triggers`; without any, until its back-off ends.
+    /// Puts a popped pod back to wait for any of `triggers`. Without triggers, the pod waits until
+    /// its backoff ends.
     pub(super) fn park(&mut self, uid: &str, triggers: &[Trigger]) {
         self.unlink(uid);
         let Some(entry) = self.pods.get_mut(uid) else { return };

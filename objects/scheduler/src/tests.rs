@@ -1,4 +1,4 @@
-//! The loop's decisions on a cluster in memory, with an API server that never answers.
+//! Tests the scheduler's decisions on an in-memory cluster, with an API server that never responds.
 
 use std::time::Duration;
 
@@ -19,7 +19,8 @@ fn object<K: DeserializeOwned>(name: &str, fields: &str) -> Arc<K> {
     Arc::new(serde_json::from_value(tree).unwrap())
 }
 
-/// Nodes have 4 CPUs, and the first letter of their name as their zone.
+/// Creates a scheduler with these nodes. Each node has 4 CPUs, and its zone is the first letter of
+/// its name.
 fn cluster(config: &str, nodes: &[&str]) -> Scheduler {
     let silence = |_| std::future::pending::<Result<http::Response<Body>, tower::BoxError>>();
     let client = kube::Client::new(tower::service_fn(silence), "default");
@@ -59,7 +60,8 @@ impl Scheduler {
         self.queue.pop().map(|pod| pod.uid.clone()).unwrap_or_default()
     }
 
-    /// Returns the pod's node, or the message and the names of the victims.
+    /// Schedules a new pod. Returns its node, or the failure message and the names of the
+    /// preemption victims.
     async fn try_pod(&mut self, name: &str, fields: &str) -> String {
         self.add_pod(name, fields);
         let pod = self.queue.pop().unwrap();
@@ -223,7 +225,8 @@ async fn a_pod_whose_decision_panics_waits_and_the_next_pod_is_placed() {
     assert!(it.snapshot.is_placed("web") && it.queue.next_timer().is_some());
 }
 
-/// Returns the processor time for placing one large pod and deciding on another beside it.
+/// Returns the CPU time for placing one large pod and scheduling a second one against the same
+/// node.
 #[cfg(target_os = "linux")]
 async fn measure_large_pods(size: i32) -> u64 {
     let read_clock = || -> u64 {

@@ -13,7 +13,8 @@ use crate::framework::objects::ClusterObjects;
 use crate::framework::placement::Placement;
 use crate::queue::Trigger;
 
-/// Unbounded, as informers must not wait. The loop empties it before each decision.
+/// The channel to the scheduler loop. It is unbounded, because informers must not block. The loop
+/// drains it before each scheduling decision.
 pub(super) type SchedulerInbox = UnboundedSender<SchedulerInput>;
 
 pub(super) enum SchedulerInput {
@@ -23,12 +24,13 @@ pub(super) enum SchedulerInput {
     DeviceClass(Change<DeviceClass>),
     TaintRule(Change<DeviceTaintRule>),
     ResourceClaim(ObjectKey),
-    /// The first lists of the four kinds above have been sent.
+    /// The initial lists of ResourceSlices, DeviceClasses, DeviceTaintRules and ResourceClaims have
+    /// been sent.
     DevicesComplete,
-    /// An object changed that plugins read from its informer.
+    /// An object that plugins read directly from its informer has changed.
     Wake(Trigger),
     BindingEnd(Arc<Placement>, Result<(), String>),
-    /// The failure of the pod with this uid is written.
+    /// The scheduling failure of the pod with this UID has been written, so the pod can be parked.
     Park(String, Vec<Trigger>),
 }
 

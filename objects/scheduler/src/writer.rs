@@ -1,7 +1,7 @@
 //! State shared by the tasks that write the scheduler's decisions to the API server.
 //!
-//! Invariant: at most [`CALLS_MAX`] calls are under way, besides those for events. A task that
-//! waits for another controller holds no place among them.
+//! Invariant: at most [`CALLS_MAX`] API calls are in flight, not counting event writes. A task that
+//! waits for another controller holds no permit.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -24,13 +24,15 @@ use crate::framework::objects::ClusterObjects;
 use crate::snapshot::{PodInfo, nominated_node};
 use crate::watches::{SchedulerInbox, SchedulerInput};
 
-/// Enough for the store to commit many bindings with each sync.
+/// The maximum number of concurrent API calls. It is large enough for the store to commit many
+/// bindings with each sync.
 const CALLS_MAX: usize = 64;
 const CONFLICTS_MAX: usize = 16;
-/// A waiting task looks at the caches at most this often, however fast they change.
+/// The minimum interval at which a waiting task checks the caches, however fast they change.
 const RECHECK_PAUSE: Duration = Duration::from_millis(20);
 
-/// Returns the strategic merge patch for an object, or `None` if the object is as it should be.
+/// A function that returns the strategic merge patch for an object, or `None` if no change is
+/// needed.
 type PatchMaker<'a, K> = &'a (dyn Fn(&K) -> Result<Option<Value>, String> + Sync);
 
 pub(super) struct SchedulerWriter {
@@ -56,7 +58,8 @@ impl SchedulerWriter {
         }
     }
 
-    /// Starts a task. It ends at shutdown: another process may be the leader by then.
+    /// Spawns a task that is cancelled at shutdown, because another process may be the leader by
+    /// then.
     pub(super) fn spawn<F>(self: &Arc<Self>, task: impl FnOnce(Arc<Self>) -> F)
     where
         F: Future<Output = ()> + Send + 'static,
@@ -77,8 +80,8 @@ impl SchedulerWriter {
         Api::namespaced(self.context.client.clone(), &pod.key.namespace)
     }
 
-    /// Patches an object, or its status if the patch has one, unless another client wrote first.
-    /// After a conflict it reads the object and makes the patch again.
+    /// Patches an object, or its status if the patch has a status, conditional on the resource
+    /// version. After a conflict, reads the object again and rebuilds the patch.
     pub(super) async fn edit<K: InformerKind>(
         &self,
         api: Api<K>,
@@ -86,7 +89,7 @@ impl SchedulerWriter {
         make: PatchMaker<'_, K>,
     ) -> Result<Box<K>, String> {
         let _place = self.calls.acquire().await;
-        // Boxed, so that the many tasks that wait for a place stay small.
+        // The future is boxed, so that the many tasks that wait for a permit stay small.
         Box::pin(async {
             let (name, params) = (cached.name_any(), PatchParams::default());
             let mut object = cached.clone();
@@ -110,7 +113,8 @@ impl SchedulerWriter {
         .await
     }
 
-    /// Sets or clears `status.nominatedNodeName`. It only informs others, so a failure is logged.
+    /// Sets or clears `status.nominatedNodeName`. The field is only informational, so a failure is
+    /// just logged.
     pub(super) async fn write_nomination(&self, pod: &PodInfo, node: Option<&str>) {
         let make = |pod: &Pod| {
             let differs = pods::node_name(pod).is_none() && nominated_node(pod) != node;
@@ -124,7 +128,7 @@ impl SchedulerWriter {
         }
     }
 
-    /// Makes the tasks in [`Self::wait_until`] look again.
+    /// Wakes the tasks in [`Self::wait_until`], so that they check their conditions again.
     pub(super) fn announce_change(&self) {
         self.changes.send_replace(());
     }
@@ -146,7 +150,7 @@ impl SchedulerWriter {
     }
 }
 
-/// The resource version as a number, to check whether a cache shows a write yet.
+/// Returns the resource version as a number, for checking whether a cache shows a write yet.
 pub(super) fn version(object: &impl Resource) -> u64 {
     object.meta().resource_version.as_ref().and_then(|it| it.parse().ok()).unwrap_or_default()
 }

@@ -1,16 +1,16 @@
-//! The schema of custom resources: kinds that are data of a definition.
+//! The schema of custom resources, whose kinds are defined by a CustomResourceDefinition.
 //!
-//! Of their objects, the types know the metadata alone; everything else is for the structural
-//! schema of their version. Invariant: all such schemas share the types that any object has, so
-//! that a thousand definitions cost no more than what they say themselves. Must not know: how a
-//! definition is written.
+//! The built-in types describe only the metadata of a custom object; the structural schema of its
+//! version describes everything else. Invariant: all custom schemas share the types that are common
+//! to every object, so each definition costs only its own content. Must not know: the format of a
+//! definition.
 
 use std::sync::{Arc, OnceLock};
 
 use crate::facts::parse_own;
 use crate::types::{ByKind, CustomVersion, ResourceFacts, Schema, TypeId};
 
-/// What the types know of any custom resource.
+/// The type definition of the fields that every custom resource has.
 const ANY: &str = "\
 type custom/v1.Object custom
 inline TypeMeta 0
@@ -20,7 +20,8 @@ end
  metadata meta/v1.ObjectMeta 1 omitempty
 ";
 
-/// The type that knows the kind, version and metadata of any object, and its schema.
+/// Returns the shared schema and the type that describes the kind, API version and metadata of any
+/// object.
 pub(crate) fn any_object() -> (&'static Schema, TypeId) {
     static SHARED: OnceLock<(Schema, TypeId)> = OnceLock::new();
     let (schema, id) = SHARED.get_or_init(|| {
@@ -33,7 +34,7 @@ pub(crate) fn any_object() -> (&'static Schema, TypeId) {
 }
 
 impl Schema {
-    /// The schema of the versions of one custom resource.
+    /// Builds the schema for the versions of one custom resource.
     #[must_use]
     pub fn of_custom(versions: Vec<CustomVersion>) -> Self {
         let (shared, any) = any_object();
@@ -51,7 +52,7 @@ impl Schema {
         }
     }
 
-    /// The version of a custom kind, or of its lists.
+    /// Returns the custom resource version that has this kind or list kind.
     pub(crate) fn custom(&self, version: &str, kind: &str) -> Option<&CustomVersion> {
         let is_it = |it: &&CustomVersion| {
             it.facts.version == version && (it.facts.kind == kind || it.list_kind == kind)
@@ -59,7 +60,7 @@ impl Schema {
         self.custom.iter().find(is_it)
     }
 
-    /// The kind of a resource's lists.
+    /// Returns the kind of a resource's list objects.
     #[must_use]
     pub fn list_kind(&self, facts: &ResourceFacts) -> String {
         match self.custom(&facts.version, &facts.kind) {

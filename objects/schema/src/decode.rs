@@ -1,8 +1,8 @@
-//! Strict reading of JSON and YAML into value trees: duplicate keys are found, depth and growth are
-//! bounded, and what is refused is refused in the words that clients of Kubernetes know.
+//! Strict decoding of JSON and YAML into value trees. Duplicate keys are detected, depth and size
+//! are bounded, and errors use the same messages as Kubernetes.
 //!
-//! Invariants: never panics on any bytes; memory is bounded by a constant times the input and, for
-//! YAML, by [`Limits::nodes_max`]. Must not know: kinds, fields or HTTP.
+//! Invariants: decoding never panics on any input. Memory is bounded by a constant times the input
+//! size and, for YAML, by [`Limits::nodes_max`]. Must not know: kinds, fields or HTTP.
 
 mod json;
 mod yaml;
@@ -11,29 +11,31 @@ mod yaml_scalar;
 
 use crate::Value;
 
-/// How much a document may hold.
+/// The size limits for a decoded document.
 #[derive(Clone, Copy, Debug)]
 pub struct Limits {
-    /// Nested arrays and objects. Value trees are walked and dropped recursively, so this bounds
-    /// the stack too; and what is read here must be readable again, by ourselves and by clients,
-    /// in a list and in a patch. `serde_json` reads 127 levels.
+    /// The maximum nesting depth of arrays and objects. Value trees are traversed and dropped
+    /// recursively, so this also bounds the stack. Engram and its clients must be able to parse an
+    /// accepted document again inside a list or a patch, and `serde_json` parses at most 127
+    /// levels.
     pub depth_max: usize,
-    /// Objects with at least one member, which take most of the memory of a value tree, and empty
-    /// objects in lists, which defaults can fill.
+    /// The maximum number of objects. It counts non-empty objects, which take most of the memory of
+    /// a value tree, and empty objects in lists, which defaulting can fill.
     pub objects_max: usize,
-    /// Values in a YAML document after its aliases are replaced by what they stand for.
+    /// The maximum number of values in a YAML document after its aliases are expanded.
     pub nodes_max: usize,
-    /// Bytes of all texts in a YAML document after its aliases are replaced.
+    /// The maximum total size of the strings in a YAML document after its aliases are expanded, in
+    /// bytes.
     pub text_bytes_max: usize,
-    /// Duplicates that are reported; further ones are skipped.
+    /// The maximum number of duplicate keys to report.
     pub duplicates_max: usize,
-    /// Whether objects under duplicate keys are merged, as decoding twice into the same Go struct
-    /// does, or the last one counts, as it does where nothing is known of the types.
+    /// Whether objects under duplicate keys are merged, as when Go decodes into a struct. Otherwise
+    /// the last value wins, as in untyped decoding.
     pub merge_duplicates: bool,
 }
 
 impl Default for Limits {
-    /// The limits of a request's body.
+    /// Returns the limits for a request body.
     fn default() -> Self {
         Self {
             depth_max: 100,
@@ -46,26 +48,28 @@ impl Default for Limits {
     }
 }
 
-/// The error text for a document that exceeds [`Limits::objects_max`].
+/// Returns the error message for a document that exceeds [`Limits::objects_max`].
 fn too_many_objects(limits: Limits) -> String {
     format!("document has more than {} objects", limits.objects_max)
 }
 
-/// The most text that is written about the unknown and duplicate fields of one document, in bytes.
-/// Every finding repeats its path, and a path can hold a key as long as the document.
+/// The maximum total size of the messages about the unknown and duplicate fields of one document,
+/// in bytes. Every message repeats its path, and a path can contain a key as long as the document.
 pub(crate) const FINDINGS_BYTES_MAX: usize = 1 << 20;
 
-/// A document as read.
+/// A decoded document with its warnings about duplicate keys.
 #[derive(Clone, Debug, PartialEq)]
 pub struct DecodedDocument {
-    /// The value. Of duplicate keys the last one counts, or all if they are objects and merged.
+    /// The decoded value. For duplicate keys the last value wins, unless the values are objects and
+    /// merging is enabled.
     pub value: Value,
-    /// The duplicate keys, worded as warnings: `duplicate field "spec.replicas"` for JSON, `line 6:
-    /// key "foo" already set in map` for YAML. In document order, each once.
+    /// The warnings about duplicate keys: `duplicate field "spec.replicas"` for JSON, `line 6: key
+    /// "foo" already set in map` for YAML. Each warning appears once, in document order.
     pub duplicates: Vec<String>,
 }
 
-/// A document that cannot be read: 400 BadRequest, whatever is asked for of it.
+/// An error for a document that cannot be decoded. It results in 400 BadRequest for any kind of
+/// request.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum DecodeError {
     /// Invalid JSON, with the message of Go's `encoding/json`.
@@ -80,7 +84,7 @@ pub enum DecodeError {
 }
 
 impl DecodeError {
-    /// The text as it stands in the answer to a request whose body this was.
+    /// Returns the message for the response to a request that had this document as its body.
     pub fn in_body(&self) -> String {
         match self {
             Self::Json(text) | Self::TypeMeta(text) => {
@@ -91,16 +95,16 @@ impl DecodeError {
     }
 }
 
-/// Reads one JSON document with nothing but white space around it.
+/// Decodes one JSON document with only white space around it.
 ///
-/// *Shape*: integers that fit 64 bits stay integers, all other numbers are floats. Bytes that are
-/// no UTF-8 and lone surrogates become U+FFFD, as in Go.
+/// *Shape*: integers that fit 64 bits stay integers, and all other numbers are floats. Invalid
+/// UTF-8 and lone surrogates become U+FFFD, as in Go.
 pub fn json(bytes: &[u8], limits: Limits) -> Result<DecodedDocument, DecodeError> {
     json::read(bytes, limits)
 }
 
-/// Reads the first YAML document of a stream, with the scalar types of YAML 1.1 that Kubernetes
-/// knows (`yes`, `off`, `0x10`, `1_000`). Documents after the first are not looked at.
+/// Decodes the first YAML document of a stream, with the YAML 1.1 scalar types that Kubernetes
+/// supports (`yes`, `off`, `0x10`, `1_000`). Later documents are ignored.
 pub fn yaml(bytes: &[u8], limits: Limits) -> Result<DecodedDocument, DecodeError> {
     yaml::read(bytes, limits)
 }
@@ -116,8 +120,8 @@ pub struct TypeMeta {
 
 /// Reads `apiVersion` and `kind`.
 ///
-/// Compat: names are found in any case (`ApiVersion`), as Go's `encoding/json` finds them here and
-/// only here; the exact name wins. `null`, for the whole or for one of the two, says nothing.
+/// Compat: these two names, unlike all others, match case-insensitively (`ApiVersion`), as with
+/// Go's `encoding/json`; an exact match wins. A `null` document or field counts as missing.
 pub fn type_meta(value: &Value) -> Result<TypeMeta, DecodeError> {
     let object = match value {
         Value::Null => return Ok(TypeMeta::default()),
@@ -151,7 +155,7 @@ pub fn type_meta(value: &Value) -> Result<TypeMeta, DecodeError> {
     Ok(TypeMeta { api_version: text("apiVersion")?, kind: text("kind")? })
 }
 
-/// The JSON type of a value as Go's error texts name it.
+/// Returns the JSON type of a value as Go's error messages name it.
 pub fn type_name(value: &Value) -> &'static str {
     match value {
         Value::Null => "null",
@@ -163,8 +167,8 @@ pub fn type_name(value: &Value) -> &'static str {
     }
 }
 
-/// The beginning of a body as it stands in parentheses at the end of an error about it: text for
-/// what looks like JSON, hexadecimal digits for all else.
+/// Returns the start of a request body, for the parentheses at the end of an error message. A body
+/// that looks like JSON is shown as text, and any other body in hexadecimal.
 pub fn body_summary(bytes: &[u8]) -> String {
     const BYTES_MAX: usize = 30;
     let (head, tail) = match bytes.get(..BYTES_MAX) {

@@ -1,8 +1,9 @@
-//! The facts of one Kubernetes release, as they are checked in, and how they are read.
+//! Parses the checked-in facts file, which describes the types and resources of one Kubernetes
+//! release.
 //!
-//! `facts/kubernetes-1.37` is written by `cargo xtask facts` out of the modules that Kubernetes
-//! publishes. It is read line by line; words are separated by one space, and the first letter of a
-//! line gives its type:
+//! `cargo xtask facts` generates `facts/kubernetes-1.37` from the modules that Kubernetes
+//! publishes. The file is parsed line by line. Words are separated by one space, and the start of a
+//! line determines its type:
 //!
 //! ```text
 //! # a comment
@@ -20,16 +21,16 @@
 //! sub <name> <group version> <Kind> verbs=a,b
 //! ```
 //!
-//! `kind`, `union`, fields and `inline` belong to the `type` before them; the fields between
-//! `inline` and `end` are those of a struct that Go embeds: JSON sees them in its place, protobuf
-//! under its tag (0: not at all). `sub` belongs to the `resource` before it; resources stand in
-//! discovery order. A shape is written as in Go: `*int32`, `[]string`, `map[]quantity`,
-//! `[].Container` for a struct of the same package, `meta/v1.ObjectMeta` for another's,
-//! `wrapped[]string` for a list that protobuf puts into a message.
+//! `kind`, `union`, fields and `inline` belong to the preceding `type`. The fields between `inline`
+//! and `end` belong to a struct that Go embeds: JSON flattens them, and protobuf nests them under
+//! the struct's tag (or omits them if the tag is 0). `sub` belongs to the preceding `resource`.
+//! Resources are listed in discovery order. A shape is written as in Go: `*int32`, `[]string`,
+//! `map[]quantity`, `[].Container` for a struct of the same package, `meta/v1.ObjectMeta` for a
+//! struct of another package, and `wrapped[]string` for a list that protobuf wraps in a message.
 //!
-//! Invariants: a file that breaks this format is refused whole, with the faulty line; a test parses
-//! the checked-in file, so that it is never refused at run time. Must not know: how the facts are
-//! used.
+//! Invariants: a file that violates this format is rejected as a whole, with the number of the
+//! invalid line. A test parses the checked-in file, so it is never rejected at run time. Must not
+//! know: how the facts are used.
 
 mod fields;
 mod removed;
@@ -40,14 +41,15 @@ use std::sync::{Arc, OnceLock};
 
 use crate::types::{ByKind, Gvk, MapType, Name, Schema, Type, TypeId, Union};
 
-/// The facts of Kubernetes 1.37, as they are checked in.
+/// The checked-in facts file for Kubernetes 1.37.
 pub const KUBERNETES_1_37: &str = include_str!("../facts/kubernetes-1.37");
-/// Versions that only a store holds. They use the types of the generated facts.
+/// The facts for API versions that occur only in storage. They use the types of the generated
+/// facts.
 const STORED_1_37: &str = include_str!("../facts/stored-1.37");
 
 impl Schema {
-    /// Returns the type of a stored object, and the schema that has it. That includes versions
-    /// that no request may use; their schema is parsed when it is first needed.
+    /// Returns the type of a stored object, and the schema that contains the type. This includes
+    /// versions that are not served; their schema is parsed on first use.
     pub fn of_stored(api_version: &str, kind: &str) -> Option<(&'static Schema, TypeId)> {
         static STORED: OnceLock<Schema> = OnceLock::new();
         let (group, version) = split_group_version(api_version);
@@ -59,8 +61,8 @@ impl Schema {
         find(Self::builtin()).or_else(|| find(STORED.get_or_init(parse_stored)))
     }
 
-    /// The schema of the built-in kinds of Kubernetes 1.37, parsed on first use, with the versions
-    /// that Kubernetes no longer serves and we do.
+    /// Returns the schema of the built-in kinds of Kubernetes 1.37, parsed on first use. It
+    /// includes the versions that Kubernetes has removed but Engram still serves.
     pub fn builtin() -> &'static Arc<Schema> {
         static SCHEMA: OnceLock<Arc<Schema>> = OnceLock::new();
         SCHEMA.get_or_init(|| {
@@ -72,22 +74,22 @@ impl Schema {
     }
 }
 
-/// A fact file that does not hold to its format.
+/// A syntax error in a facts file.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("line {line}: {what}")]
 pub struct FactError {
-    /// The line, from 1.
+    /// The line number, starting at 1.
     pub line: usize,
-    /// What is wrong with it.
+    /// The description of the error.
     pub what: String,
 }
 
-/// Why a line is refused.
+/// The reason why a line is invalid.
 type LineError = String;
 
-/// Reads a fact file.
+/// Parses a facts file.
 ///
-/// *Errors*: the first line that does not hold to the format.
+/// *Errors*: the first line that violates the format.
 pub fn parse(text: &str) -> Result<Schema, FactError> {
     let mut reader = FactsReader::new(text);
     for (index, line) in text.lines().enumerate() {
@@ -96,10 +98,10 @@ pub fn parse(text: &str) -> Result<Schema, FactError> {
     reader.end().map_err(|what| FactError { line: text.lines().count(), what })
 }
 
-/// Reads the facts of kinds that come while others are served. The types that any object has are
-/// there already: those of `meta/v1`, and scales.
+/// Parses the facts of kinds that are added at run time. The types common to all objects are
+/// predefined: the types of `meta/v1`, and `Scale`.
 ///
-/// *Errors*: those of [`parse`].
+/// *Errors*: the same as for [`parse`].
 pub fn parse_own(text: &str) -> Result<Schema, FactError> {
     let shared = ["type meta/v1.", "type autoscaling/v1.Scale"];
     let mut is_shared = false;
@@ -123,7 +125,8 @@ struct FactsReader {
 }
 
 impl FactsReader {
-    /// Shapes name types that stand further down: the names are gathered first.
+    /// Creates a reader. It collects all type names first, because a shape may refer to a type that
+    /// is defined later in the file.
     fn new(text: &str) -> Self {
         let names = text.lines().filter_map(|line| line.strip_prefix("type ")?.split(' ').next());
         let names = names.map(Name::from).zip((0u32..).map(TypeId));
@@ -215,7 +218,8 @@ impl FactsReader {
 
     fn end(mut self) -> Result<Schema, LineError> {
         self.end_type()?;
-        // Invariant: ids were given by name; two types of one name would have shifted them.
+        // Invariant: each type's position equals the ID that was assigned to its name. A duplicate
+        // type name would break this.
         let in_place = |(id, facts): (TypeId, &Type)| self.schema.named(&facts.name) == Some(id);
         if self.schema.types().all(in_place) {
             Ok(self.schema)
@@ -225,7 +229,7 @@ impl FactsReader {
     }
 }
 
-/// `apps/v1` → `("apps", "v1")`, `v1` → `("", "v1")`.
+/// Splits an API version into group and version: `apps/v1` → `("apps", "v1")`, `v1` → `("", "v1")`.
 fn split_group_version(text: &str) -> (&str, &str) {
     text.split_once('/').unwrap_or(("", text))
 }

@@ -1,7 +1,8 @@
-//! The schema of the Kubernetes kinds of one release, and all that needs only the schema: codecs,
-//! patches, documents.
+//! The schema of the Kubernetes kinds of one release, and everything that needs only the schema:
+//! codecs, patches and OpenAPI documents.
 //!
-//! Pure: no clock, no sockets, no disk. Must not know: storage, HTTP, any single kind's behaviour.
+//! The crate is pure: it uses no clock, sockets or disk. Must not know: storage, HTTP, any single
+//! kind's behaviour.
 
 pub mod apply;
 mod custom;
@@ -16,5 +17,5 @@ pub mod structural;
 pub mod typed;
 pub mod types;
 
-/// An object, or a part of one. Its maps are sorted by key.
+/// A Kubernetes object, or a part of an object, as a JSON value. Its maps are sorted by key.
 pub type Value = serde_json::Value;

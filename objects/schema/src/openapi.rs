@@ -1,11 +1,11 @@
-//! The OpenAPI v3 documents, generated from the schema: one for every group version, small ones for
-//! what names groups and versions, and an index.
+//! The OpenAPI v3 documents, generated from the schema: one for every group version, small
+//! documents for the discovery endpoints, and an index.
 //!
 //! Clients use their schemas, extensions and query parameters to explain, validate and merge
-//! objects. Invariants: a document is built once for as long as its resources are served, and its
-//! bytes are shared; its hash depends on its bytes alone, so that servers of one build agree.
-//! Compat: names and shapes are those of Kubernetes' own documents (a test compares them with the
-//! published ones); descriptions are few and ours. Must not know: HTTP.
+//! objects. Invariants: a document is built once and shared for as long as its resources are
+//! served. Its hash depends only on its bytes, so servers of the same build agree. Compat: names
+//! and structure match Kubernetes' documents (a test compares them with the published documents);
+//! the few descriptions are Engram's own. Must not know: HTTP.
 
 mod custom;
 mod gnostic;
@@ -27,14 +27,14 @@ pub use self::v2_protobuf::document as v2_in_protobuf;
 use crate::Value;
 use crate::types::{Name, ResourceFacts, Schema};
 
-/// A document as it is served.
+/// A serialized OpenAPI document, ready to be served.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Document {
     /// The path under the server's root, with its hash: `/openapi/v3/apis/apps/v1?hash=…`.
     pub url: String,
     /// The hash of the bytes, in hexadecimal: the `hash` parameter and the ETag.
     pub hash: String,
-    /// JSON.
+    /// The document as JSON.
     pub bytes: Bytes,
 }
 
@@ -51,17 +51,17 @@ impl Document {
     }
 }
 
-/// A resource that is served, with the schema that has its types.
+/// A served resource, with the schema that contains its types.
 #[derive(Clone, Debug)]
 pub struct DescribedResource {
-    /// The schema.
+    /// The schema that contains the resource's types.
     pub schema: Arc<Schema>,
-    /// The resource.
+    /// The resource's discovery information.
     pub facts: Arc<ResourceFacts>,
 }
 
 impl DescribedResource {
-    /// All resources of a schema.
+    /// Returns all resources of a schema.
     pub fn all_of(schema: &Arc<Schema>) -> Vec<Self> {
         let described = |facts: &Arc<ResourceFacts>| {
             let (schema, facts) = (Arc::clone(schema), Arc::clone(facts));
@@ -75,26 +75,26 @@ impl DescribedResource {
     }
 }
 
-/// The documents of what is served at one moment.
+/// The OpenAPI documents for the set of resources that is served at one moment.
 #[derive(Debug)]
 pub struct OpenApi {
-    /// By path.
+    /// The v3 documents by path.
     documents: BTreeMap<String, Arc<DocumentSlot>>,
     index: OnceLock<Document>,
     v2: OnceLock<Document>,
     v2_protobuf: OnceLock<Bytes>,
 }
 
-/// What a document is about.
+/// The API path that an OpenAPI document describes.
 #[derive(Debug, PartialEq, Eq)]
 enum DocumentSubject {
-    /// `/api`: the versions of core.
+    /// `/api`: the versions of the core group.
     Versions,
-    /// `/apis`: the other groups.
+    /// `/apis`: the list of all groups other than core.
     Groups,
     /// `/apis/apps`: the versions of a group.
     Group(Name),
-    /// `/apis/apps/v1`: what a group version has.
+    /// `/apis/apps/v1`: the resources of a group version.
     GroupVersion(Name, Name),
 }
 
@@ -119,8 +119,8 @@ impl DocumentSlot {
 }
 
 impl OpenApi {
-    /// The documents of these resources, each built when it is first asked for. Those that would be
-    /// as before are taken over.
+    /// Creates the documents for these resources. Each document is built on first use. Unchanged
+    /// documents are reused from `before`.
     pub fn new(rows: &[DescribedResource], before: Option<&Self>) -> Self {
         let mut slots = BTreeMap::new();
         slots.insert("api".to_owned(), DocumentSlot::new(DocumentSubject::Versions));
@@ -152,9 +152,10 @@ impl OpenApi {
         }
     }
 
-    /// What `/openapi/v3` answers: `{"paths": {"apis/apps/v1": {"serverRelativeURL": …}}}`.
+    /// Returns the index served at `/openapi/v3`: `{"paths": {"apis/apps/v1": {"serverRelativeURL":
+    /// …}}}`.
     ///
-    /// Builds every document on first use, for their hashes.
+    /// The first call builds every document, because the index needs their hashes.
     pub fn index(&self) -> Document {
         let build = || {
             let path = |path: &String| {
@@ -167,26 +168,27 @@ impl OpenApi {
         self.index.get_or_init(build).clone()
     }
 
-    /// The document of `api/v1` or `apis/apps/v1`, built on first use and shared.
+    /// Returns the document for a path such as `api/v1` or `apis/apps/v1`. It is built on first use
+    /// and shared.
     pub fn document(&self, path: &str) -> Option<Document> {
         let (path, slot) = self.documents.get_key_value(path)?;
         let build = || Document::new(path, &build(slot));
         Some(slot.document.get_or_init(build).clone())
     }
 
-    /// The same document in protobuf.
+    /// Returns the v3 document for a path in protobuf.
     pub fn document_protobuf(&self, path: &str) -> Option<Bytes> {
         let slot = self.documents.get(path)?;
         Some(slot.protobuf.get_or_init(|| v3_protobuf::document(&build(slot)).into()).clone())
     }
 
-    /// The JSON form of `/openapi/v2`, built on first use and shared.
+    /// Returns the `/openapi/v2` document in JSON. It is built on first use and shared.
     pub fn document_v2(&self) -> Document {
         let v3 = || self.documents.keys().filter_map(|path| self.document(path));
         self.v2.get_or_init(|| v2::build(v3())).clone()
     }
 
-    /// The same document in protobuf.
+    /// Returns the `/openapi/v2` document in protobuf.
     pub fn document_v2_protobuf(&self) -> Bytes {
         let build = || {
             let document = serde_json::from_slice(&self.document_v2().bytes).unwrap_or_default();
@@ -226,7 +228,7 @@ fn build(slot: &DocumentSlot) -> Value {
     })
 }
 
-/// Paths and schemas of a group version, whose resources may have come with several schemas.
+/// Returns the paths and schemas of a group version, whose resources may come from several schemas.
 fn of_group_version(
     group: &str,
     version: &str,
@@ -243,7 +245,7 @@ fn of_group_version(
     (paths, schemas)
 }
 
-/// FNV-1a of 128 bits: it only has to distinguish documents.
+/// Returns the 128-bit FNV-1a hash, which is enough to distinguish documents.
 fn hash(bytes: &[u8]) -> String {
     const OFFSET: u128 = 0x6c62_272e_07bb_0142_62b8_2175_6295_c58d;
     const PRIME: u128 = 0x0000_0000_0100_0000_0000_0000_0000_013b;

@@ -1,8 +1,8 @@
 //! The three kinds of patches: JSON patch (RFC 6902), merge patch (RFC 7396) and strategic merge
-//! patch, which merges lists by what the schema says of them.
+//! patch, which merges lists as the schema specifies.
 //!
-//! Invariants: a patch is done as a whole or not at all; the document given is not changed; never
-//! panics. What is refused is refused in kube-apiserver's words. Must not know: HTTP, storage.
+//! Invariants: a patch is applied completely or not at all, the input document is not modified, and
+//! nothing panics. Errors use kube-apiserver's messages. Must not know: HTTP, storage.
 
 mod go_text;
 mod json;
@@ -26,25 +26,26 @@ pub const JSON_PATCH_OPERATIONS_MAX: usize = 10_000;
 /// How many bytes of values the `copy` operations of a JSON patch may add.
 pub const JSON_PATCH_COPY_BYTES_MAX: usize = 3 << 20;
 
-/// A patch that was not done.
+/// An error from parsing or applying a patch.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("{message}")]
 pub struct PatchError {
-    /// What kind of answer it gets.
+    /// The class of the error, which determines the response status.
     pub class: PatchErrorClass,
-    /// The answer's message; for [`PatchErrorClass::Invalid`] the detail of its one cause.
+    /// The message of the response. For [`PatchErrorClass::Invalid`], this is the detail of the
+    /// single cause.
     pub message: String,
-    /// What was wrong in more words than the answer has, for logs. May be empty.
+    /// A more detailed description for logs. May be empty.
     pub cause: String,
 }
 
-/// The kinds of answers to patches that were not done.
+/// The kinds of error responses to a failed patch.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum PatchErrorClass {
     /// 400 BadRequest: the patch does not parse, or does not apply to this kind.
     BadRequest,
-    /// 422 Invalid with an empty `details` and nothing else: the patch is one, and cannot be done
-    /// on this object.
+    /// 422 Invalid with empty `details`: the patch is well-formed, but cannot be applied to this
+    /// object.
     Unprocessable,
     /// 422 Invalid without kind and name, with one cause on the field `patch`: the result is not a
     /// valid object of this kind.
@@ -52,9 +53,9 @@ pub enum PatchErrorClass {
         /// The value of the cause: the patch, as Go prints it.
         value: String,
     },
-    /// 413 RequestEntityTooLarge: over a limit.
+    /// 413 RequestEntityTooLarge: the patch exceeds a limit.
     TooLarge,
-    /// 500 without a reason: as kube-apiserver answers to errors it has no better words for.
+    /// 500 without a reason, which kube-apiserver returns for unclassified errors.
     Internal,
 }
 
@@ -84,12 +85,13 @@ impl PatchError {
     }
 }
 
-/// A patch as read, to be done on one version of an object after another until one is written.
+/// A parsed patch. It can be applied repeatedly, to newer versions of an object, until a write
+/// succeeds.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Patch {
     form: PatchForm,
-    /// What strict field validation finds in the patch itself, worded as warnings: duplicate keys,
-    /// and members of operations that mean nothing.
+    /// The field validation warnings about the patch itself: duplicate keys, and unknown fields in
+    /// operations.
     pub warnings: Vec<String>,
 }
 
@@ -97,7 +99,8 @@ pub struct Patch {
 enum PatchForm {
     Json(Vec<json::Operation>),
     Merge(Value),
-    /// Merging consumes the patch, and its text is much smaller than a second tree.
+    /// A strategic merge patch, kept as text. Merging consumes the parsed patch, and the text is
+    /// much smaller than a second tree.
     Strategic(Box<[u8]>),
 }
 
@@ -141,7 +144,7 @@ impl Patch {
         }
     }
 
-    /// Does the patch on an object of the given type, which only strategic patches look at.
+    /// Applies the patch to an object of the given type. Only strategic merge patches use the type.
     pub fn apply(
         &self,
         schema: &Schema,
@@ -156,7 +159,7 @@ impl Patch {
     }
 }
 
-/// Does a JSON patch: a list of operations.
+/// Applies a JSON patch, which is a list of operations.
 pub fn json_patch(document: &Value, patch: &[u8]) -> Result<Value, PatchError> {
     match Patch::json(patch)?.form {
         PatchForm::Json(operations) => json::apply(document.clone(), &operations),
@@ -164,7 +167,8 @@ pub fn json_patch(document: &Value, patch: &[u8]) -> Result<Value, PatchError> {
     }
 }
 
-/// Does a merge patch: objects are merged, `null` removes, everything else replaces.
+/// Applies a merge patch: objects are merged, `null` removes a field, and any other value replaces
+/// the old value.
 pub fn merge_patch(document: &Value, patch: &[u8]) -> Result<Value, PatchError> {
     match Patch::merge(patch)?.form {
         PatchForm::Merge(patch) => Ok(merge::apply(document.clone(), &patch)),
@@ -172,7 +176,7 @@ pub fn merge_patch(document: &Value, patch: &[u8]) -> Result<Value, PatchError> 
     }
 }
 
-/// Does a strategic merge patch on an object of the given type.
+/// Applies a strategic merge patch to an object of the given type.
 pub fn strategic(
     schema: &Schema,
     kind: TypeId,

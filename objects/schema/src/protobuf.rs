@@ -1,15 +1,18 @@
-//! Kubernetes' protobuf, by the schema.
+//! Encodes and decodes Kubernetes' protobuf format, driven by the schema.
 //!
-//! An object on the wire is four bytes of magic and a message `Unknown`:
+//! An encoded object is a four-byte magic prefix followed by an `Unknown` message (the envelope):
 //!
 //! ```text
 //! "k8s\0"  1: TypeMeta{1: apiVersion, 2: kind}  2: raw  3: contentEncoding  4: contentType
 //! ```
 //!
-//! whose `raw` is the message of the kind. Invariants: the same value gives the same bytes, those
-//! that Go's generated code writes (fields by tag, maps by key, scalars that are no pointers always
-//! there); no input makes reading panic, recurse without end, or allocate without bound. Must not
-//! know: any single kind.
+//! `raw` holds the message of the object's kind.
+//!
+//! Invariants: a value always encodes to the bytes that Go's generated code writes (fields in tag
+//! order, maps in key order, non-pointer scalars always present); no input makes decoding panic, or
+//! recurse or allocate without bound.
+//!
+//! Must not know: any single kind.
 
 mod read;
 mod wire;
@@ -22,19 +25,20 @@ use crate::Value;
 use crate::typed;
 use crate::types::{Gvk, Schema, TypeId};
 
-/// The four bytes before every enveloped object.
+/// The four-byte prefix of every object that is encoded with an envelope.
 pub const MAGIC: [u8; 4] = *b"k8s\0";
 
-/// Bytes that are no object, or a value that has no form in protobuf.
+/// An error from decoding invalid protobuf bytes, or from encoding a value that protobuf cannot
+/// represent.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum ProtobufError {
-    /// There is nothing.
+    /// The input is empty.
     #[error("empty data")]
     Empty,
-    /// There is nothing behind the magic.
+    /// The input ends after the magic prefix.
     #[error("empty body")]
     EmptyBody,
-    /// The magic is missing.
+    /// The input does not start with the magic prefix.
     #[error(
         "provided data does not appear to be a protobuf message, expected prefix [107 56 115 0]"
     )]
@@ -44,7 +48,7 @@ pub enum ProtobufError {
         "Object 'Kind' is missing in 'runtime.TypeMeta{{APIVersion:{api_version:?}, Kind:\"\"}}'"
     )]
     NoKind {
-        /// As the envelope says.
+        /// The `apiVersion` in the envelope.
         api_version: String,
     },
     /// The envelope does not name a version.
@@ -52,39 +56,39 @@ pub enum ProtobufError {
         "Object 'apiVersion' is missing in 'runtime.TypeMeta{{APIVersion:\"\", Kind:{kind:?}}}'"
     )]
     NoVersion {
-        /// As the envelope says.
+        /// The `kind` in the envelope.
         kind: String,
     },
     /// The kind is not in the schema.
     #[error("no kind \"{kind}\" is registered for version \"{api_version}\"")]
     UnknownKind {
-        /// As the envelope says.
+        /// The `apiVersion` in the envelope.
         api_version: String,
-        /// As the envelope says.
+        /// The `kind` in the envelope.
         kind: String,
     },
-    /// The bytes are not what the type's message is.
+    /// The bytes are not a valid message of the expected type.
     #[error("{0}")]
     Malformed(String),
-    /// A value that the type does not take.
+    /// A value does not match its type in the schema.
     #[error("{0}")]
     Mismatch(String),
 }
 
-/// What an envelope says and holds.
+/// A decoded protobuf envelope: the object's type information and its encoded message.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Envelope<'data> {
-    /// `apps/v1`, possibly empty.
+    /// The API version, such as `apps/v1`. May be empty.
     pub api_version: String,
-    /// `Deployment`, possibly empty.
+    /// The kind, such as `Deployment`. May be empty.
     pub kind: String,
-    /// The message.
+    /// The object's encoded message.
     pub raw: &'data [u8],
 }
 
-/// Reads the envelope alone.
+/// Decodes only the envelope, not the object inside.
 ///
-/// *Errors*: bytes that are no envelope.
+/// *Errors*: the bytes are not a valid envelope.
 pub fn envelope(data: &[u8]) -> Result<Envelope<'_>, ProtobufError> {
     if data.is_empty() {
         return Err(ProtobufError::Empty);
@@ -96,11 +100,11 @@ pub fn envelope(data: &[u8]) -> Result<Envelope<'_>, ProtobufError> {
     read::envelope(body)
 }
 
-/// Reads an enveloped object as the kind that its envelope names; `apiVersion` and `kind` are in
-/// the value.
+/// Decodes an object as the kind that its envelope names. The result includes `apiVersion` and
+/// `kind`.
 ///
-/// *Errors*: bytes that are no object of a known kind; never a panic, and what is allocated is
-/// bounded.
+/// *Errors*: the bytes are not an object of a known kind. Decoding never panics, and its
+/// allocations are bounded.
 pub fn decode(schema: &Schema, data: &[u8]) -> Result<(Gvk, Value), ProtobufError> {
     let envelope = envelope(data)?;
     let (gvk, id) = kind_of(schema, &envelope)?;
@@ -108,37 +112,38 @@ pub fn decode(schema: &Schema, data: &[u8]) -> Result<(Gvk, Value), ProtobufErro
     Ok((gvk, value))
 }
 
-/// Reads an enveloped object as the given type whatever its envelope says, as for `DeleteOptions`
-/// whose group version is the resource's.
+/// Decodes an object as the given type, regardless of the kind in its envelope. This is needed for
+/// `DeleteOptions`, which carry the resource's group version.
 ///
-/// *Errors*: as [`decode`], except for the kind.
+/// *Errors*: those of [`decode`], except that the kind is not checked.
 pub fn decode_as(schema: &Schema, id: TypeId, data: &[u8]) -> Result<Value, ProtobufError> {
     decode_enveloped(MessageDecoder::new(schema), schema, id, &envelope(data)?)
 }
 
-/// As [`decode_as`], with the lower limit that requests have on the objects in lists.
+/// Decodes a request body like [`decode_as`], with the stricter request limit on the number of
+/// objects in lists.
 pub fn decode_request(schema: &Schema, id: TypeId, data: &[u8]) -> Result<Value, ProtobufError> {
     decode_enveloped(MessageDecoder::for_request(schema), schema, id, &envelope(data)?)
 }
 
-/// Reads a message without an envelope.
+/// Decodes a message that has no envelope.
 ///
-/// *Errors*: as [`decode_as`].
+/// *Errors*: the same as for [`decode_as`].
 pub fn decode_message(schema: &Schema, id: TypeId, data: &[u8]) -> Result<Value, ProtobufError> {
     let value = MessageDecoder::new(schema).message(id, data)?;
     normalized(schema, id, value)
 }
 
-/// Writes an object with its envelope; `apiVersion` and `kind` are taken from the value.
+/// Encodes an object with its envelope, taking `apiVersion` and `kind` from the value.
 ///
-/// *Errors*: a value that [`typed::normalize`] would not leave.
+/// *Errors*: the value is not in the form that [`typed::normalize`] produces.
 pub fn encode(schema: &Schema, id: TypeId, value: &Value) -> Result<Bytes, ProtobufError> {
     write::enveloped(schema, id, value)
 }
 
-/// Writes a message without an envelope, as the frames of a watch are.
+/// Encodes a message without an envelope, as used for watch frames.
 ///
-/// *Errors*: as [`encode`].
+/// *Errors*: the same as for [`encode`].
 pub fn encode_message(schema: &Schema, id: TypeId, value: &Value) -> Result<Bytes, ProtobufError> {
     write::message(schema, id, value)
 }
@@ -176,7 +181,7 @@ fn decode_enveloped(
     normalized(schema, id, value)
 }
 
-/// Zero values come and go as in JSON.
+/// Normalizes a decoded value, so that zero values are present or omitted as in JSON.
 fn normalized(schema: &Schema, id: TypeId, value: Value) -> Result<Value, ProtobufError> {
     typed::normalize(schema, id, value)
         .map_err(|mismatch| ProtobufError::Mismatch(mismatch.message))

@@ -1,7 +1,8 @@
-//! The roles and bindings that a cluster begins with, as they are checked in.
+//! Parses the checked-in list of a cluster's default RBAC roles and bindings.
 //!
-//! `facts/roles-1.37` is written by `cargo xtask facts` out of what Kubernetes publishes. Words are
-//! parted by one space, lists by commas, and what belongs to an object is indented:
+//! `cargo xtask facts` generates `facts/roles-1.37` from data that Kubernetes publishes. Fields are
+//! separated by one space and list items by commas. The lines that belong to an object are
+//! indented:
 //!
 //! ```text
 //! # a comment
@@ -14,24 +15,26 @@
 //!   ServiceAccount <namespace>/<name>
 //! ```
 //!
-//! `core` is the group whose name is empty. `collects` begins a selector of the roles whose rules
-//! an aggregated one gathers.
+//! `core` stands for the API group with the empty name. `collects` starts a label selector for the
+//! roles whose rules an aggregated role combines.
 //!
-//! Invariant: the checked-in file is parsed by a test, so that it never fails at run time. Must not
-//! know: what is done by them.
+//! Invariant: a test parses the checked-in file, so parsing never fails at run time.
+//!
+//! Must not know: how the roles are used.
 
 use serde_json::{Map, Value, json};
 
 const KUBERNETES_1_37: &str = include_str!("../facts/roles-1.37");
 const GROUP: &str = "rbac.authorization.k8s.io";
 
-/// The roles and bindings of Kubernetes 1.37, roles first, as a client would send them.
+/// Returns the default roles and bindings of Kubernetes 1.37, roles first, in the form in which a
+/// client would send them.
 #[must_use]
 pub fn builtin() -> Vec<Value> {
     read(KUBERNETES_1_37).expect("the checked-in facts are parsed by a test")
 }
 
-/// *Errors*: the first line that does not hold to the format.
+/// Parses the roles file. *Errors*: the first malformed line.
 fn read(text: &str) -> Result<Vec<Value>, &str> {
     let mut objects: Vec<Value> = Vec::new();
     for line in text.lines().filter(|line| !line.starts_with('#')) {

@@ -2,9 +2,9 @@
 
 use crate::Value;
 
-/// The most objects in one request body. Five bytes of JSON can make an object of
-/// `OBJECT_BYTES`. A stored object of etcd's default size limit would have to spend fewer than
-/// 12 bytes on each to reach this number.
+/// The maximum number of JSON objects in one request body. Five bytes of JSON can allocate an
+/// object of `OBJECT_BYTES`. A stored value of etcd's default size limit reaches this number only
+/// if its objects average fewer than 12 bytes.
 pub const OBJECTS_MAX: usize = 1 << 17;
 
 /// The memory of one value without its contents, in bytes.

@@ -1,13 +1,14 @@
 //! The structural schema of a custom resource (a version's `openAPIV3Schema`), and the operations
 //! that use it.
 //!
-//! An object passes: [`StructuralSchema::prune`] drops what the schema does not know,
-//! [`StructuralSchema::add_defaults`] fills in what was left out, [`StructuralSchema::validate`]
-//! says what is wrong with it. [`checks`] judges the schema itself, before a definition is taken.
+//! An object goes through three steps: [`StructuralSchema::prune`] drops unknown fields,
+//! [`StructuralSchema::add_defaults`] fills in omitted fields, and [`StructuralSchema::validate`]
+//! returns the validation errors. [`checks`] validates the schema itself before a CRD is accepted.
 //!
-//! Invariants: a schema is finite and no deeper than the text that it was read from, and every walk
-//! follows it: recursion is bounded by it. Patterns match in linear time. Must not know: which
-//! definition a schema belongs to.
+//! Invariants: a schema is finite and no deeper than the text that it was parsed from, and every
+//! traversal follows the schema, so recursion is bounded. Patterns match in linear time.
+//!
+//! Must not know: which CRD a schema belongs to.
 
 pub mod checks;
 mod defaults;
@@ -36,16 +37,17 @@ pub use self::read::UnsupportedSchema;
 use crate::Value;
 use crate::types::{ListType, MapType, Name};
 
-/// A structural schema, or one node of it.
+/// A structural schema, or one of its nodes.
 ///
-/// The schemas below `allOf`, `anyOf`, `oneOf` and `not` have the same form; they only check.
+/// The schemas under `allOf`, `anyOf`, `oneOf` and `not` use the same type, but only validate
+/// values.
 #[derive(Clone, Debug, Default)]
 pub struct StructuralSchema {
-    /// `type`, empty for none.
+    /// The `type` keyword, or empty if it is not set.
     kind: Name,
     is_nullable: bool,
     keeps_unknown: bool,
-    /// Whether neither fields nor nulls are dropped, whatever the schema says.
+    /// Whether unknown fields and nulls are kept, regardless of the schema.
     is_unpruned: bool,
     is_resource: bool,
     is_int_or_string: bool,
@@ -58,19 +60,20 @@ pub struct StructuralSchema {
     limits: Option<Box<Limits>>,
 }
 
-/// What a node says of members that it does not name.
+/// The `additionalProperties` of a schema node: the rule for members that `properties` does not
+/// list.
 #[derive(Clone, Debug, Default)]
 pub(crate) enum AdditionalProperties {
-    /// Nothing: they are pruned.
+    /// The keyword is not set, so unlisted members are pruned.
     #[default]
     Unstated,
-    /// They may be there, whatever they hold, or may not.
+    /// Unlisted members are allowed with any value (`true`) or forbidden (`false`).
     Any(bool),
-    /// They hold this.
+    /// Unlisted members must match this schema.
     Of(Box<StructuralSchema>),
 }
 
-/// What a value must satisfy besides its type.
+/// The constraints that a value must satisfy in addition to its type.
 #[derive(Clone, Debug, Default)]
 struct Limits {
     /// Empty if the schema has no format, or one that is not checked.
@@ -96,57 +99,58 @@ struct Limits {
     not: Option<Box<StructuralSchema>>,
 }
 
-/// What others ask of a schema: the types of lists and maps, by which server-side apply merges.
+/// Accessors for other modules, such as the list and map types that server-side apply needs for
+/// merging.
 impl StructuralSchema {
-    /// `type`: `object`, `array`, `string`, `integer`, `number` or `boolean`; empty where the
-    /// schema does not say.
+    /// Returns the `type` keyword: `object`, `array`, `string`, `integer`, `number` or `boolean`,
+    /// or an empty string if it is not set.
     #[must_use]
     pub fn kind(&self) -> &str {
         &self.kind
     }
 
-    /// What a list here is taken for; unstated means atomic.
+    /// Returns `x-kubernetes-list-type`. An unstated type means atomic.
     #[must_use]
     pub fn list_type(&self) -> &ListType {
         &self.list
     }
 
-    /// What a map or an object here is taken for; unstated means granular.
+    /// Returns `x-kubernetes-map-type`. An unstated type means granular.
     #[must_use]
     pub fn map_type(&self) -> MapType {
         self.map
     }
 
-    /// The schema of a list's elements.
+    /// Returns the schema of a list's elements.
     #[must_use]
     pub fn items(&self) -> Option<&Self> {
         self.items.as_deref()
     }
 
-    /// The schema of a member: its own, or that of all members without one.
+    /// Returns a member's schema from `properties`, falling back to `additionalProperties`.
     #[must_use]
     pub fn member(&self, name: &str) -> Option<&Self> {
         self.properties.get(name).or_else(|| self.additional_properties())
     }
 
-    /// Whether a member has a schema of its own.
+    /// Returns whether `properties` lists the member.
     #[must_use]
     pub fn names(&self, member: &str) -> bool {
         self.properties.contains_key(member)
     }
 
-    /// What stands here when a client leaves it out.
+    /// Returns the default that applies when a client omits this value.
     #[must_use]
     pub fn default_value(&self) -> Option<&Value> {
         self.default.as_ref()
     }
 
-    /// The members that have a schema of their own, by name.
+    /// Returns the members that `properties` lists, sorted by name.
     pub fn properties(&self) -> impl Iterator<Item = (&str, &Self)> {
         self.properties.iter().map(|(name, schema)| (name.as_str(), schema))
     }
 
-    /// The schema of the members that are not named.
+    /// Returns the schema of the members that `properties` does not list.
     #[must_use]
     pub fn additional_properties(&self) -> Option<&Self> {
         match &self.additional {
@@ -155,25 +159,25 @@ impl StructuralSchema {
         }
     }
 
-    /// Whether null may stand here.
+    /// Returns whether the value may be null.
     #[must_use]
     pub fn is_nullable(&self) -> bool {
         self.is_nullable
     }
 
-    /// `x-kubernetes-int-or-string`.
+    /// Returns whether `x-kubernetes-int-or-string` is set.
     #[must_use]
     pub fn is_int_or_string(&self) -> bool {
         self.is_int_or_string
     }
 
-    /// `x-kubernetes-preserve-unknown-fields`.
+    /// Returns whether `x-kubernetes-preserve-unknown-fields` is set.
     #[must_use]
     pub fn keeps_unknown_fields(&self) -> bool {
         self.keeps_unknown
     }
 
-    /// `x-kubernetes-embedded-resource`.
+    /// Returns whether `x-kubernetes-embedded-resource` is set.
     #[must_use]
     pub fn is_embedded_resource(&self) -> bool {
         self.is_resource

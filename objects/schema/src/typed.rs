@@ -1,16 +1,18 @@
 //! Normalizes a value as decoding into Go's type and encoding again would.
 //!
 //! Kubernetes decodes a body into a Go struct and encodes that struct again: unknown fields are
-//! dropped, zero values come and go by `omitempty`, quantities and times get the form in which Go
-//! prints them. Then it stores the struct as protobuf, which does not distinguish an empty list
-//! from a missing one: where Go always writes a list, an empty one comes back as null. Here the
-//! same is done to the value itself, by the schema.
+//! dropped, zero values are added or removed according to `omitempty`, and quantities and times get
+//! Go's canonical form. It then stores the struct as protobuf, which does not distinguish an empty
+//! list from a missing one, so an empty list that Go always writes is read back as null. This
+//! module applies the same changes directly to the value, using the schema.
 //!
-//! Invariants: what is left is a fixed point (except Go's zero time behind a pointer, which is
-//! written as null and then read as absent); a value is walked once, side by side with the sorted
-//! fields of its type; a path is built only when there is an error. Compat: with several errors,
-//! Go names the first in the order of the text, we the first in the order of the names. Must not
-//! know: any single kind.
+//! Invariants: normalizing twice gives the same result as once (except for Go's zero time behind a
+//! pointer, which is written as null and then read as absent); a value is traversed once, in step
+//! with the sorted fields of its type; a path is built only when there is an error. Compat: if
+//! there are several errors, Go reports the first in document order, Engram the first in name
+//! order.
+//!
+//! Must not know: any single kind.
 
 mod empty;
 mod leaves;
@@ -27,29 +29,29 @@ pub use self::unknown::unknown_fields;
 use crate::Value;
 use crate::types::{Field, Name, Omit, Schema, SchemaOr, Shape, Type, TypeId};
 
-/// Zero values that are added to one value: four bytes of `null` in a list of structs can become a
-/// kilobyte, and real objects need some hundreds.
+/// The maximum number of zero values added to one object. A four-byte `null` in a list of structs
+/// can grow to a kilobyte; realistic objects need a few hundred.
 const ADDED_MAX: usize = 1 << 17;
 
-/// A value that the Go type does not take, in the words of Go's decoder.
+/// An error for a value that cannot be decoded into its Go type, with the message of Go's decoder.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("{message}")]
 pub struct TypeMismatch {
-    /// The whole text, as it stands behind `cannot be handled as a Deployment: `.
+    /// The full error text, which follows a prefix such as `cannot be handled as a Deployment: `.
     pub message: String,
 }
 
-/// What Go's typed decode and encode leave of a value: unknown fields are dropped, nulls and
-/// omitted zero values too; zero values that Go always writes are there; quantities and times are
-/// as Go prints them.
+/// Normalizes a value as Go's typed decoding and encoding would: drops unknown fields, nulls and
+/// omitted zero values, adds the zero values that Go always writes, and formats quantities and
+/// times like Go.
 ///
-/// *Errors*: a value of the wrong type, in the words of Go's decoder; the input is lost.
+/// *Errors*: a value has the wrong type, with the message of Go's decoder. The input is consumed.
 pub fn normalize(schema: &Schema, id: TypeId, value: Value) -> Result<Value, TypeMismatch> {
     normalize_by(&Walk { schema, added: Cell::new(0), keeps_empty: false }, id, value)
 }
 
-/// The same for a value that a client sent and that is not stored yet: where Go always writes a
-/// list or a map, an empty one stays empty. Its sender owns it.
+/// Normalizes a value that a client sent and that has not been stored yet. An empty list or map
+/// that Go always writes stays empty instead of becoming null, because the sender owns that field.
 ///
 /// *Errors*: those of [`normalize`].
 pub fn normalize_sent(schema: &Schema, id: TypeId, value: Value) -> Result<Value, TypeMismatch> {
@@ -66,24 +68,24 @@ fn normalize_by(walk: &Walk<'_>, id: TypeId, mut value: Value) -> Result<Value, 
     }
 }
 
-/// An error on its way out; every struct that it leaves adds its part of the path.
+/// A decoding error that is propagating up; each enclosing struct adds its segment of the path.
 #[derive(Debug)]
 pub(crate) enum Mismatch {
-    /// The text is whole: a parser of a leaf refused it.
+    /// A complete message from the parser of a leaf value, which needs no path.
     Whole(String),
-    /// A JSON type that Go cannot store.
+    /// A JSON value whose type does not match the Go type.
     Type {
-        /// What was found: `string`, `number 1.5`.
+        /// A description of the JSON value that was found, such as `string` or `number 1.5`.
         found: String,
-        /// The Go type, when the leaf knows it.
+        /// The expected Go type, if the leaf value determines it.
         expected: Option<&'static str>,
-        /// How many lists and maps were left between the leaf and its field.
+        /// The number of lists and maps between the leaf value and its struct field.
         levels: usize,
-        /// The text of the Go type, once a field gave it.
+        /// The name of the expected Go type, set when the error reaches a struct field.
         expected_text: String,
         /// The name of the innermost struct.
         owner: Option<Name>,
-        /// Names from the innermost outwards.
+        /// The field names of the path, innermost first.
         path: Vec<Name>,
     },
 }
@@ -106,8 +108,9 @@ impl Mismatch {
         Self::Type { found, expected, levels: 0, expected_text, owner, path }
     }
 
-    /// Compat: Go continues after a type mismatch and reports the first one at the end; if a leaf's
-    /// parser fails, it stops and reports that instead.
+    /// Chooses which of two errors to report. Compat: Go continues after a type mismatch and
+    /// reports the first one at the end; if a leaf's parser fails, Go stops and reports that error
+    /// instead.
     fn after(self, earlier: Option<Self>) -> Self {
         match (earlier, &self) {
             (Some(whole @ Self::Whole(_)), _) => whole,
@@ -158,7 +161,8 @@ impl Mismatch {
 
 type WalkResult = Result<(), Mismatch>;
 
-/// Checks a value of a type that reads its own JSON, as if it stood in no struct.
+/// Checks a value of a Go type with a custom JSON decoder, as if the value were not inside a
+/// struct.
 pub(crate) fn check_alone(shape: &Shape, value: &Value) -> Result<(), String> {
     leaves::normalize(shape, &mut value.clone()).map_err(|mismatch| {
         let expected = match mismatch {
@@ -176,7 +180,7 @@ struct Walk<'schema> {
 }
 
 impl Walk<'_> {
-    /// A struct; null leaves it zero.
+    /// Normalizes a struct. Null becomes the zero struct.
     fn object(&self, id: TypeId, value: &mut Value) -> WalkResult {
         let facts = self.schema.get(id);
         match value {
@@ -189,7 +193,8 @@ impl Walk<'_> {
         }
     }
 
-    /// Names of maps and of types are both sorted: they are walked side by side.
+    /// Normalizes the fields of a struct. The map's keys and the type's fields are both sorted, so
+    /// they are traversed in step.
     fn fields(&self, facts: &Type, map: &mut Map<String, Value>) -> WalkResult {
         let mut names = facts.by_json.iter().map(|index| &facts.fields[usize::from(*index)]);
         let mut next = names.next();
@@ -229,7 +234,7 @@ impl Walk<'_> {
         Ok(())
     }
 
-    /// Whether Go writes the field.
+    /// Normalizes a field, and returns whether Go would write it.
     fn field(&self, field: &Field, value: &mut Value) -> Result<bool, Mismatch> {
         self.shape(&field.shape, value)?;
         Ok(match field.omit {
@@ -283,12 +288,11 @@ impl Walk<'_> {
         failed.map_or(Ok(()), Err)
     }
 
-    /// Go leaves an element that is null at its zero value.
+    /// Normalizes a list or map element. As in Go, a null element becomes the zero value.
     fn element(&self, shape: &Shape, value: &mut Value) -> WalkResult {
         if value.is_null() {
             *value = match shape {
-                // Compat: what has been stored comes back from protobuf, where bytes are never
-                // null.
+                // Compat: stored objects are read back from protobuf, where bytes are never null.
                 Shape::Bytes => Value::String(String::new()),
                 shape => self.zero(shape)?,
             };
@@ -297,7 +301,8 @@ impl Walk<'_> {
         self.shape(shape, value).map_err(Mismatch::out_of_element)
     }
 
-    /// Compat: what is neither form, Go's decoder of these types leaves zero.
+    /// Normalizes a `JSONSchemaPropsOr…` union. Compat: Go's decoder for the array unions leaves a
+    /// value of neither form at zero.
     fn schema_or(&self, id: TypeId, other: SchemaOr, value: &mut Value) -> WalkResult {
         match (other, &mut *value) {
             (_, Value::Object(_)) => self.object(id, value),
@@ -314,7 +319,7 @@ impl Walk<'_> {
         }
     }
 
-    /// What Go writes of a zero value.
+    /// Returns the JSON that Go writes for the zero value of a shape.
     fn zero(&self, shape: &Shape) -> Result<Value, Mismatch> {
         match shape {
             Shape::Object(id) => self.zero_object(self.schema.get(*id)),
@@ -329,7 +334,7 @@ impl Walk<'_> {
     }
 }
 
-/// What Go's `omitempty` takes for empty.
+/// Returns whether Go's `omitempty` considers the value empty.
 fn is_empty(value: &Value) -> bool {
     match value {
         Value::Null => true,
@@ -342,13 +347,14 @@ fn is_empty(value: &Value) -> bool {
 }
 
 impl Schema {
-    /// What Go's reflection calls a type: `v1.PodSpec`.
+    /// Returns a type's name as Go's reflection prints it, such as `v1.PodSpec`.
     fn go_name(&self, id: TypeId) -> String {
         let name = self.get(id).name.as_str();
         name.split_once('/').map_or(name, |(_, rest)| rest).to_owned()
     }
 
-    /// What Go calls the type of a field, or of what is `levels` lists and maps inside it.
+    /// Returns the Go type name of a field, or of the elements nested `levels` lists or maps deep
+    /// inside it.
     fn go_type(&self, field: &Field, levels: usize) -> String {
         let mut shape = &field.shape;
         let mut written = field.go_type.as_deref();

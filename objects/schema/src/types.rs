@@ -1,18 +1,21 @@
-//! The schema's own types: what is known of every Kubernetes type, field and resource.
+//! The data model of the schema: descriptions of every Kubernetes type, field and resource.
 //!
-//! Invariants: a [`TypeId`] indexes the schema that gave it; a schema owns its names, so that one
-//! can come and go while others are in use; fields stand in the order in which Go writes them as
-//! JSON. Must not know: how the facts are written down, nor what is done by them.
+//! Invariants: a [`TypeId`] is an index into the schema that returned it; a schema owns its names,
+//! so schemas can be created and dropped independently; fields are in the order in which Go writes
+//! them as JSON.
+//!
+//! Must not know: the format of the fact files, or how the descriptions are used.
 
 use std::collections::HashMap;
 use std::sync::Arc;
 
 use crate::Value;
 
-/// The name of something. Short ones take no memory of their own: a schema has ten thousand.
+/// A name in the schema. Short names need no heap allocation, which matters because a schema has
+/// ten thousand.
 pub type Name = compact_str::CompactString;
 
-/// A type of the schema. Valid for the schema that gave it.
+/// The ID of a type. It is valid only for the schema that returned it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
 pub struct TypeId(pub(crate) u32);
 
@@ -28,7 +31,7 @@ pub struct Gvk {
 }
 
 impl Gvk {
-    /// The value of `apiVersion`: `apps/v1`, or `v1` for core.
+    /// Returns the `apiVersion` value, such as `apps/v1`, or `v1` for the core group.
     pub fn api_version(&self) -> String {
         if self.group.is_empty() {
             self.version.clone()
@@ -38,7 +41,7 @@ impl Gvk {
     }
 }
 
-/// Kinds that every group version knows.
+/// The kinds that exist in every group version.
 const EVERYWHERE: [&str; 7] = [
     "CreateOptions",
     "DeleteOptions",
@@ -49,20 +52,20 @@ const EVERYWHERE: [&str; 7] = [
     "WatchEvent",
 ];
 
-/// Everything that is known of one Kubernetes release.
+/// The types, kinds and resources of one Kubernetes release.
 #[derive(Debug)]
 pub struct Schema {
-    /// Shared by the schemas of all custom resources.
+    /// All types. The schemas of all custom resources share this list.
     pub(crate) types: Arc<Vec<Type>>,
     pub(crate) by_name: Arc<HashMap<Name, TypeId>>,
     pub(crate) kinds: ByKind<TypeId>,
     pub(crate) deprecations: ByKind<Deprecation>,
     pub(crate) resources: Vec<Arc<ResourceFacts>>,
-    /// The versions that a definition describes, where this is the schema of one.
+    /// The versions of a CRD, if this is the schema of a custom resource.
     pub(crate) custom: Vec<CustomVersion>,
 }
 
-/// Something of each kind: by its name, then its group and version.
+/// A map from kinds to values, keyed by kind name and then by group and version.
 #[derive(Clone, Debug)]
 pub(crate) struct ByKind<T>(HashMap<Name, Vec<(Name, Name, T)>>);
 
@@ -82,7 +85,7 @@ impl<T> ByKind<T> {
         self.0.values().flatten().any(|entry| entry.0 == group && entry.1 == version)
     }
 
-    /// Adds what is not there yet; whether it was not.
+    /// Adds a value unless the kind already has one. Returns whether the value was added.
     pub(crate) fn add(&mut self, group: &str, version: &str, kind: &str, value: T) -> bool {
         let is_new = self.get(group, version, kind).is_none();
         if is_new {
@@ -93,7 +96,7 @@ impl<T> ByKind<T> {
 }
 
 impl Schema {
-    /// The type of a kind. The core group is the empty string.
+    /// Returns the type of a kind. The core group is the empty string.
     ///
     /// Options and watch events are kinds of every group version that has any kind.
     pub fn kind(&self, group: &str, version: &str, kind: &str) -> Option<TypeId> {
@@ -105,33 +108,33 @@ impl Schema {
         found.copied()
     }
 
-    /// The type that is called by its package's tail and its name: `core/v1.PodSpec`.
+    /// Looks up a type by the end of its Go package path and its name, such as `core/v1.PodSpec`.
     pub fn named(&self, name: &str) -> Option<TypeId> {
         self.by_name.get(name).copied()
     }
 
-    /// The facts of a type.
+    /// Returns the description of a type.
     pub fn get(&self, id: TypeId) -> &Type {
         &self.types[id.0 as usize]
     }
 
-    /// Every type with its id, in the order of the fact file (by name).
+    /// Returns every type with its ID, sorted by name as in the fact file.
     pub fn types(&self) -> impl Iterator<Item = (TypeId, &Type)> {
         (0u32..).map(TypeId).zip(&*self.types)
     }
 
-    /// The resources that a kube-apiserver serves by default, in discovery order: by group
-    /// version as it lists them, then by name.
+    /// Returns the resources that kube-apiserver serves by default, in discovery order: by group
+    /// version as kube-apiserver lists them, then by name.
     pub fn resources(&self) -> &[Arc<ResourceFacts>] {
         &self.resources
     }
 
-    /// What warns of a kind that is deprecated.
+    /// Returns the deprecation details of a kind, if the kind is deprecated.
     pub fn deprecation(&self, group: &str, version: &str, kind: &str) -> Option<&Deprecation> {
         self.deprecations.get(group, version, kind)
     }
 
-    /// The row of a resource.
+    /// Looks up a resource by group, version and plural name.
     pub fn resource(
         &self,
         group: &str,
@@ -144,42 +147,42 @@ impl Schema {
     }
 }
 
-/// One Go struct: what JSON and protobuf know of it.
+/// The description of a Go struct, for JSON and protobuf encoding.
 #[derive(Clone, Debug)]
 pub struct Type {
-    /// The tail of the Go package and the name: `core/v1.PodSpec`.
+    /// The end of the Go package path and the type name, such as `core/v1.PodSpec`.
     pub name: Name,
-    /// What OpenAPI calls it: `io.k8s.api.core.v1.PodSpec`.
+    /// The type's OpenAPI name, such as `io.k8s.api.core.v1.PodSpec`.
     pub openapi: String,
-    /// Whether OpenAPI's published documents describe it.
+    /// Whether the type appears in Kubernetes' published OpenAPI documents.
     pub published: bool,
-    /// The fields that JSON sees, in Go's order; those of inlined structs stand in their place.
+    /// The JSON fields in Go's order, with the fields of inlined structs flattened in place.
     pub fields: Vec<Field>,
-    /// What protobuf sees, by tag; an inlined struct is a message of its own there.
+    /// The protobuf members, sorted by tag. In protobuf, an inlined struct is a separate message.
     pub wire: Vec<WireMember>,
-    /// The kinds that this type is, most often none or one.
+    /// The kinds that use this type, usually none or one.
     pub kinds: Vec<Gvk>,
-    /// What server-side apply takes it for.
+    /// Whether server-side apply merges the struct field by field or treats it as atomic.
     pub map: MapType,
-    /// Whether members are kept that are no fields, as in custom resources.
+    /// Whether undeclared fields are kept, as in custom resources.
     pub is_open: bool,
     /// Groups of fields of which a discriminator field selects one, as OpenAPI declares them.
     pub unions: Vec<Union>,
-    /// Indices of `fields`, by JSON name.
+    /// Indices into `fields`, sorted by JSON name.
     pub(crate) by_json: Vec<u16>,
     /// Indices of the fields that Go writes even when they are zero.
     pub(crate) always: Vec<u16>,
 }
 
 impl Type {
-    /// The field of a JSON name, exactly as it is spelled.
+    /// Looks up a field by its JSON name, case-sensitively.
     pub fn field(&self, json: &str) -> Option<&Field> {
         let at = |index: &u16| self.fields[usize::from(*index)].json.as_str().cmp(json);
         let found = self.by_json.binary_search_by(at).ok()?;
         Some(&self.fields[usize::from(self.by_json[found])])
     }
 
-    /// The name without its package: `PodSpec`.
+    /// Returns the type name without its package, such as `PodSpec`.
     pub fn short_name(&self) -> &str {
         self.name.rsplit_once('.').map_or(&*self.name, |(_, short)| short)
     }
@@ -188,7 +191,7 @@ impl Type {
 /// A member of a protobuf message.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum WireMember {
-    /// `fields[index]`, by the field's own tag.
+    /// The field `fields[index]`, encoded with its own tag.
     Field(u16),
     /// An inlined struct: a message under `tag` that holds these members.
     Inline {
@@ -196,7 +199,7 @@ pub enum WireMember {
         tag: u32,
         /// Whether an absent message differs from an empty one.
         pointer: bool,
-        /// What the message holds, by tag.
+        /// The members of the message, sorted by tag.
         members: Vec<WireMember>,
     },
 }
@@ -208,73 +211,75 @@ pub struct Field {
     pub json: Name,
     /// The tag in protobuf, 0 when protobuf does not carry the field.
     pub tag: u32,
-    /// What it holds.
+    /// The type of the field's value.
     pub shape: Shape,
-    /// Whether it is a pointer in Go, so that zero differs from absent.
+    /// Whether the field is a pointer in Go, so that zero differs from absent.
     pub pointer: bool,
-    /// When Go leaves it out of JSON.
+    /// The condition under which Go omits the field from JSON.
     pub omit: Omit,
-    /// What server-side apply takes a list for.
+    /// How server-side apply merges the field if it is a list.
     pub list: ListType,
-    /// What server-side apply takes a map or struct for here.
+    /// How server-side apply merges the field if it is a map or a struct.
     pub map: MapType,
-    /// What a strategic merge patch does with it.
+    /// How a strategic merge patch merges the field.
     pub patch: PatchStrategy,
     /// The key by which a strategic merge patch matches the elements of a list.
     pub merge_key: Option<Name>,
-    /// Whether OpenAPI requires it.
+    /// Whether OpenAPI marks the field as required.
     pub required: bool,
-    /// The values that OpenAPI allows, empty for any.
+    /// The values that OpenAPI allows, or empty if any value is allowed.
     pub enumeration: Vec<Name>,
     /// OpenAPI's `default`, where it is not Go's zero value.
     pub default: Option<Value>,
-    /// The name of its Go type, if that does not follow from the shape: `v1.PodPhase`.
+    /// The name of the field's Go type, such as `v1.PodPhase`, if the shape does not imply it.
     pub go_type: Option<Name>,
-    /// The Go structs that are inlined around it, the outermost first: errors name them.
+    /// The embedded Go structs that contain the field, outermost first. Error messages include
+    /// their names.
     pub embedded: Vec<Name>,
 }
 
-/// What a field or an element holds.
+/// The type of a field's value or of a list or map element.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Shape {
     /// A boolean.
     Bool,
-    /// 32 bits, signed.
+    /// A signed 32-bit integer.
     Int32,
-    /// 64 bits, signed.
+    /// A signed 64-bit integer.
     Int64,
     /// A float.
     Float64,
-    /// A string, named or not.
+    /// A Go `string`, or a named type based on it.
     String,
-    /// Bytes, in JSON as base64.
+    /// Bytes, encoded as base64 in JSON.
     Bytes,
-    /// RFC 3339 in whole seconds, UTC.
+    /// An RFC 3339 timestamp in UTC, in whole seconds.
     Time,
-    /// RFC 3339 in microseconds, UTC.
+    /// An RFC 3339 timestamp in UTC, with microseconds.
     MicroTime,
-    /// Go's text of a duration, such as `1m0s`.
+    /// A duration in Go's syntax, such as `1m0s`.
     Duration,
     /// A quantity, such as `500m`.
     Quantity,
     /// A number or a string.
     IntOrString,
-    /// Any JSON: `RawExtension`, `JSON`, `FieldsV1`.
+    /// Arbitrary JSON: `RawExtension`, `JSON` or `FieldsV1`.
     Raw(RawForm),
     /// A list.
     List(Box<Shape>),
     /// A list that protobuf wraps in a message `{items = 1}`, such as `Verbs`.
     WrappedList(Box<Shape>),
-    /// A map by string.
+    /// A map with string keys.
     Map(Box<Shape>),
     /// A struct.
     Object(TypeId),
-    /// A schema of a definition or one of its two other forms.
+    /// A union in a CRD schema: either a nested schema or an alternative form, such as a list or a
+    /// boolean.
     SchemaOr(TypeId, SchemaOr),
 }
 
 impl Shape {
-    /// Whether Go holds it in a struct, which `omitempty` never takes for empty.
+    /// Returns whether the Go type is a struct, which `omitempty` never considers empty.
     pub fn is_struct(&self) -> bool {
         match self {
             Self::Time | Self::MicroTime | Self::Duration | Self::Quantity => true,
@@ -284,7 +289,7 @@ impl Shape {
         }
     }
 
-    /// What a list or a map holds.
+    /// Returns the element shape of a list or a map.
     pub fn element(&self) -> Option<&Shape> {
         match self {
             Self::List(inner) | Self::WrappedList(inner) | Self::Map(inner) => Some(inner),
@@ -293,16 +298,16 @@ impl Shape {
     }
 }
 
-/// How any JSON is carried.
+/// The Go type that holds an arbitrary JSON value.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum RawForm {
-    /// `runtime.RawExtension`: an object; in protobuf possibly an envelope of its own.
+    /// `runtime.RawExtension`: an object, which in protobuf may have its own envelope.
     Extension,
-    /// `apiextensions JSON`: any value as text.
+    /// The `JSON` type of apiextensions: any value, stored as JSON text.
     Json,
-    /// `meta/v1 FieldsV1`: an object as text.
+    /// The `FieldsV1` type of `meta/v1`: an object, stored as JSON text.
     FieldsV1,
-    /// A Go `interface{}`: any value, never in protobuf.
+    /// A Go `interface{}`: any value. It is never encoded in protobuf.
     Any,
 }
 
@@ -317,80 +322,82 @@ pub enum SchemaOr {
     StringArray,
 }
 
-/// When Go leaves a field out of JSON.
+/// The condition under which Go omits a field from JSON.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Omit {
-    /// Never.
+    /// The field is always written.
     Never,
-    /// When it is Go's empty value: `omitempty`. Structs are never empty.
+    /// The field is omitted if it is empty (`omitempty`). Structs are never empty.
     Empty,
-    /// When it is zero, structs too: `omitzero`, alone or beside `omitempty`.
+    /// The field is omitted if it is zero, even if it is a struct (`omitzero`, with or without
+    /// `omitempty`).
     Zero,
 }
 
-/// What server-side apply takes a list for.
+/// How server-side apply merges a list.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub enum ListType {
-    /// Not said: as atomic.
+    /// No list type is declared, so the list is treated as atomic.
     #[default]
     Unstated,
-    /// One value.
+    /// The list is replaced as a whole.
     Atomic,
     /// A set of scalars.
     Set,
-    /// Elements by these keys.
+    /// The list is a map whose elements are identified by these key fields.
     Map(Vec<Name>),
 }
 
-/// What server-side apply takes a map or a struct for.
+/// How server-side apply merges a map or a struct.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum MapType {
-    /// Not said: key by key.
+    /// No map type is declared, so the map is merged key by key.
     #[default]
     Unstated,
-    /// One value.
+    /// The map is replaced as a whole.
     Atomic,
-    /// Key by key, said so.
+    /// The map is explicitly declared to be merged key by key.
     Granular,
 }
 
-/// Fields of which one is set, and the field that says which.
+/// A group of fields of which only one is set, with the discriminator field that selects it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Union {
-    /// The JSON name of the field that says it, if one does.
+    /// The JSON name of the discriminator field, if there is one.
     pub discriminator: Option<Name>,
-    /// JSON names and the discriminator's values, sorted.
+    /// The JSON name of each field with its discriminator value, sorted.
     pub fields: Vec<(Name, Name)>,
 }
 
-/// What a strategic merge patch does with a field.
+/// How a strategic merge patch merges a field.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum PatchStrategy {
-    /// Not said: lists are replaced, maps merged.
+    /// No strategy is declared: lists are replaced and maps are merged.
     Unstated,
-    /// Replaced, said so.
+    /// The value is explicitly declared to be replaced.
     Replace,
-    /// Merged.
+    /// The patch is merged into the existing value.
     Merge,
-    /// Keys that the patch does not retain go.
+    /// Keys that the patch does not list in `$retainKeys` are removed.
     RetainKeys,
-    /// Merged, and keys of elements that the patch does not retain go.
+    /// The list is merged, and element keys that the patch does not list in `$retainKeys` are
+    /// removed.
     MergeRetainKeys,
 }
 
 impl PatchStrategy {
-    /// Whether a list is merged.
+    /// Returns whether a list with this strategy is merged rather than replaced.
     pub fn merges(self) -> bool {
         matches!(self, Self::Merge | Self::MergeRetainKeys)
     }
 }
 
-/// One version of a custom resource, as documents describe it.
+/// One version of a custom resource, with the data for its discovery and OpenAPI documents.
 #[derive(Clone, Debug)]
 pub struct CustomVersion {
-    /// What discovery says of it.
+    /// The discovery information of this version.
     pub facts: ResourceFacts,
-    /// The kind of its lists.
+    /// The kind of the resource's list objects.
     pub list_kind: Name,
     /// The `openAPIV3Schema` of the definition, as JSON text.
     pub schema: Arc<str>,
@@ -399,7 +406,7 @@ pub struct CustomVersion {
 }
 
 impl CustomVersion {
-    /// What OpenAPI calls the kind, or that of its lists: `com.example.v1.CronTab`.
+    /// Returns the OpenAPI name of a kind or list kind, such as `com.example.v1.CronTab`.
     #[must_use]
     pub fn openapi_name(&self, kind: &str) -> String {
         let mut group: Vec<&str> = self.facts.group.split('.').collect();
@@ -408,46 +415,46 @@ impl CustomVersion {
     }
 }
 
-/// A resource as discovery names it.
+/// The discovery information of a resource.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ResourceFacts {
     /// The group, empty for core.
     pub group: Name,
     /// The version.
     pub version: Name,
-    /// The name in paths: `deployments`.
+    /// The plural name used in URL paths, such as `deployments`.
     pub plural: Name,
-    /// The name for one: `deployment`.
+    /// The singular name, such as `deployment`.
     pub singular: Name,
     /// The kind.
     pub kind: Name,
-    /// Whether it lives in namespaces.
+    /// Whether the resource is namespaced.
     pub namespaced: bool,
-    /// Short names, as `deploy`.
+    /// The short names, such as `deploy`.
     pub short_names: Vec<Name>,
-    /// Categories, as `all`.
+    /// The categories, such as `all`.
     pub categories: Vec<Name>,
-    /// What may be done, sorted by name.
+    /// The supported verbs, sorted by name.
     pub verbs: Vec<Name>,
-    /// The hash of the stored version; empty for what is not stored.
+    /// The hash of the storage version, or empty if the resource is not stored.
     pub storage_version_hash: Name,
-    /// Whether a deletion answers with the object that is gone, not with a status.
+    /// Whether a delete request returns the deleted object instead of a `Status`.
     pub returns_deleted: bool,
-    /// By name.
+    /// The subresources, sorted by name.
     pub subresources: Vec<SubresourceFacts>,
-    /// When the version is deprecated: what warns of it.
+    /// The deprecation details, if this version is deprecated.
     pub deprecated: Option<Deprecation>,
 }
 
 impl SubresourceFacts {
-    /// Whether a verb may be used.
+    /// Returns whether the subresource supports a verb.
     pub fn has_verb(&self, verb: &str) -> bool {
         self.verbs.iter().any(|known| known == verb)
     }
 }
 
 impl ResourceFacts {
-    /// The value of `apiVersion`: `apps/v1`, or `v1` for core.
+    /// Returns the `apiVersion` value, such as `apps/v1`, or `v1` for the core group.
     pub fn api_version(&self) -> String {
         if self.group.is_empty() {
             self.version.to_string()
@@ -456,39 +463,39 @@ impl ResourceFacts {
         }
     }
 
-    /// A subresource by its name: `status`.
+    /// Looks up a subresource by name, such as `status`.
     pub fn subresource(&self, name: &str) -> Option<&SubresourceFacts> {
         self.subresources.iter().find(|facts| facts.name == name)
     }
 
-    /// Whether a verb may be used.
+    /// Returns whether the resource supports a verb.
     pub fn has_verb(&self, verb: &str) -> bool {
         self.verbs.iter().any(|known| known == verb)
     }
 }
 
-/// A subresource as discovery names it.
+/// The discovery information of a subresource.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct SubresourceFacts {
-    /// The last part of the path: `scale`.
+    /// The last segment of the URL path, such as `scale`.
     pub name: Name,
-    /// The kind that it speaks.
+    /// The kind that the subresource accepts and returns.
     pub kind: Name,
-    /// The group of that kind.
+    /// The API group of the subresource's kind.
     pub group: Name,
-    /// The version of that kind.
+    /// The API version of the subresource's kind.
     pub version: Name,
-    /// What may be done, sorted by name.
+    /// The supported verbs, sorted by name.
     pub verbs: Vec<Name>,
 }
 
-/// What a warning says of a deprecated version.
+/// The details in the warning for a deprecated API version.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Deprecation {
-    /// The release in which it was deprecated: `1.21`.
+    /// The Kubernetes release that deprecated the version, such as `1.21`.
     pub since: Name,
-    /// The release that no longer serves it: `1.25`.
+    /// The first Kubernetes release that does not serve the version, such as `1.25`.
     pub removed_in: Option<Name>,
-    /// `apiVersion` and kind of what takes its place.
+    /// The `apiVersion` and kind of the replacement API.
     pub replacement: Option<(Name, Name)>,
 }

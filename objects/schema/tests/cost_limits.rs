@@ -1,4 +1,4 @@
-//! Small inputs cannot cause much work or take much memory.
+//! Tests that small inputs cannot cause excessive CPU or memory use.
 
 use engram_schema::decode::{self, Limits};
 use engram_schema::patch::{PatchError, PatchErrorClass, json_patch};

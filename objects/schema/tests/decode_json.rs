@@ -1,6 +1,6 @@
-//! JSON as kube-apiserver 1.37.0 read or refused it: `decode/json.json` has bodies, one character
-//! for each byte, each with the message it was refused with as unreadable, or null. Bodies that
-//! were read are also read by `serde_json`, and must mean the same.
+//! Tests JSON decoding against recorded results of kube-apiserver 1.37.0. `decode/json.json`
+//! contains request bodies (one character per byte), each with its parse error, or null if it was
+//! accepted. Bodies that `serde_json` also parses must give the same value.
 
 use engram_schema::Value;
 use engram_schema::decode::{Limits, body_summary, json, type_meta};
@@ -143,7 +143,8 @@ proptest! {
     fn whatever_serde_reads_is_read_the_same(
         text in r#"[\[\]{}:,"a0-9.e\-tnu \\]{0,24}"#,
     ) {
-        // Keys written twice and numbers beyond floats are the differences that are meant to be.
+        // Duplicate keys and numbers that floats cannot represent are intended differences from
+        // `serde_json`.
         if let Ok(value) = serde_json::from_str::<Value>(&text) {
             let decoded = json(text.as_bytes(), Limits::default()).expect(&text);
             if decoded.duplicates.is_empty() && !text.contains("-0") {

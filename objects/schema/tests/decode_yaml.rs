@@ -1,6 +1,6 @@
-//! YAML as kube-apiserver 1.37.0 read or refused it: `decode/yaml.json` has documents of a kind
-//! without a schema, each with the value that it became and the warnings about it, or with the
-//! message it was refused with.
+//! Tests YAML decoding against recorded results of kube-apiserver 1.37.0. `decode/yaml.json`
+//! contains documents of a schemaless kind, each with its decoded value and warnings, or with its
+//! error message.
 
 use engram_schema::Value;
 use engram_schema::decode::{DecodedDocument, Limits, body_summary, json, type_meta, yaml};
@@ -26,7 +26,8 @@ fn read(text: &str) -> Result<DecodedDocument, String> {
     Ok(decoded)
 }
 
-/// What a document says besides what every document of the golden file has.
+/// Returns a document without `apiVersion`, `kind` and `metadata`, which all documents in the
+/// golden file share.
 fn rest(value: &Value) -> Value {
     let mut value = value.clone();
     if let Some(object) = value.as_object_mut() {
@@ -37,7 +38,7 @@ fn rest(value: &Value) -> Value {
     if value.is_null() { json!({}) } else { value }
 }
 
-/// Documents that mean something else here, each with the reason.
+/// Documents that Engram decodes differently from kube-apiserver, each with the reason.
 const MEANS_ELSE: &[(&str, &str)] = &[
     ("x: 9223372036854775808\n", "integers of 64 bits without a sign stay integers"),
     ("x: 18446744073709551615\n", "integers of 64 bits without a sign stay integers"),
@@ -50,7 +51,7 @@ const MEANS_ELSE: &[(&str, &str)] = &[
     ("x: \n|\na: \n", "an empty block scalar needs its indentation"),
 ];
 
-/// Documents that are read here, each with the reason.
+/// Documents that Engram accepts although kube-apiserver rejects them, each with the reason.
 const READ_HERE: &[(&str, &str)] = &[
     ("%FOO\n", "a directive's mark within a document is text in YAML 1.2"),
     ("x: \"\\/\"\n", "YAML 1.2 escapes slashes, as JSON does"),
@@ -92,7 +93,7 @@ fn documents_are_refused_where_that_was_observed() {
     let (mut refused, mut in_the_same_words) = (0, 0);
     for (text, observed) in observed().iter().filter(|(text, _)| !is_listed(READ_HERE, text)) {
         let Some(theirs) = observed["message"].as_str() else { continue };
-        // A document that is read and names no kind is refused elsewhere.
+        // A valid document without a kind is rejected later, not by the decoder.
         if theirs.contains("Object 'Kind' is missing") {
             continue;
         }
@@ -105,7 +106,8 @@ fn documents_are_refused_where_that_was_observed() {
         }
     }
     assert!(accepted.is_empty(), "{}", accepted.join("\n"));
-    // Two parsers that look for different things first: most of what differs was made at random.
+    // The two parsers check for errors in a different order, so some messages differ, mostly for
+    // randomly generated documents.
     assert!(in_the_same_words * 100 >= refused * 85, "{in_the_same_words} of {refused}");
 }
 
@@ -160,7 +162,7 @@ fn documents_after_the_first_are_not_looked_at() {
     assert_eq!(decoded.value, json!({ "a": 1 }));
 }
 
-/// Every list has nine aliases of the one before.
+/// Builds a YAML bomb in which each list contains nine aliases of the previous list.
 fn bomb(levels: usize) -> String {
     let mut text = String::from("a0: &a0 [x,x,x,x,x,x,x,x,x]\n");
     for level in 1..levels {

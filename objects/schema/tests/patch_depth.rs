@@ -1,4 +1,4 @@
-//! A patch cannot make a document so deep that the program dies of it.
+//! Tests that a patch cannot nest a document deeply enough to overflow the stack.
 
 use engram_schema::patch::json_patch;
 use serde_json::json;

@@ -1,6 +1,6 @@
-//! Patches as kube-apiserver 1.37.0 did them: every case of `patches/*.json` was sent to one, and
-//! what it answered is written down there. `strategic.json` patches built-in kinds; `plain.json`
-//! patches `x` of an object without a schema, so that nothing but the patch shows.
+//! Tests patches against recorded responses of kube-apiserver 1.37.0 in `patches/*.json`.
+//! `strategic.json` patches built-in kinds. `plain.json` patches the field `x` of a schemaless
+//! object, so that only the patch affects the result.
 
 use engram_schema::Value;
 use engram_schema::patch::{
@@ -35,7 +35,7 @@ fn code(class: &PatchErrorClass) -> u16 {
     }
 }
 
-/// The message of the answer, as the door builds it.
+/// Returns the response message that the API server builds for a patch error.
 fn message(error: &PatchError) -> String {
     match &error.class {
         PatchErrorClass::Invalid { value } => {
@@ -45,7 +45,7 @@ fn message(error: &PatchError) -> String {
     }
 }
 
-/// What differs between an outcome and what was observed, if anything does.
+/// Describes the difference between an outcome and the recorded response, if there is one.
 fn difference(case: &Value, outcome: Result<Value, PatchError>) -> Option<String> {
     let name = text(case, "name");
     let observed = case["code"].as_u64().unwrap_or_default();
@@ -78,7 +78,8 @@ fn json_and_merge_patches_do_what_was_observed() {
         patched.map(|patched| patched["x"].clone())
     };
     assert!(cases(&file).len() >= 80);
-    // The results are those of a server that writes 1e2 as 100, as one that knows no types does.
+    // Skip the float case: the recording server, which has no type for the field, writes 1e2
+    // as 100.
     let differ = cases(&file).iter().filter(|case| text(case, "name") != "merge: a float");
     assert_none(differ.filter_map(|case| difference(case, outcome(case))).collect());
 }
@@ -109,7 +110,7 @@ fn strategic_patches_do_what_was_observed() {
     assert_none(differences);
 }
 
-/// The kind and the document that a case patches.
+/// Returns the kind and the document that a test case patches.
 fn target<'a>(schema: &Schema, file: &'a Value, case: &Value) -> (TypeId, &'a Value) {
     let document = &file["documents"][text(case, "kind")];
     let (group, version) =
@@ -118,8 +119,8 @@ fn target<'a>(schema: &Schema, file: &'a Value, case: &Value) -> (TypeId, &'a Va
     (kind, document)
 }
 
-/// What is left when unknown fields and what goes without saying are not looked at: both are the
-/// matter of the typed reading that follows a patch.
+/// Removes unknown fields, nulls and empty collections from a value. The normalization that follows
+/// a patch handles those, so the comparison ignores them.
 fn known(schema: &Schema, shape: &Shape, value: Value) -> Value {
     let says_something = |value: &Value| match value {
         Value::Null => false,
@@ -189,7 +190,7 @@ fn what_json_patches_copy_is_bounded() {
     assert!(json_patch(&document, operations(copy, 2).as_bytes()).is_ok());
     let error = json_patch(&document, operations(copy, 3).as_bytes()).expect_err("over 3 MiB");
     assert_eq!(error.class, PatchErrorClass::Unprocessable);
-    // Doubled every time, forty copies of the whole would be a terabyte.
+    // Each copy doubles the list, so forty copies would take a terabyte.
     let double = r#"{"op":"copy","from":"/l","path":"/l/-"}"#;
     let grown = json!({ "l": ["x"] });
     assert!(json_patch(&grown, operations(double, 40).as_bytes()).is_err());

@@ -1,7 +1,7 @@
-//! The published OpenAPI documents of Kubernetes, held against ours: schemas with their extensions,
-//! and paths with their operations and query parameters.
+//! Compares Engram's OpenAPI documents with those that Kubernetes publishes: schemas with their
+//! extensions, and paths with their operations and query parameters.
 //!
-//! Descriptions are left out on both sides. The documents are read from Go's module cache.
+//! Descriptions are ignored on both sides. The published documents are read from Go's module cache.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -14,12 +14,13 @@ const OFF: &[&str] = &["shardSelector"];
 
 const DOCUMENTS: &str = "k8s.io/kubernetes@v1.37.0/api/openapi-spec";
 
-/// Our documents.
+/// Builds Engram's OpenAPI documents.
 fn ours() -> OpenApi {
     OpenApi::new(&DescribedResource::all_of(Schema::builtin()), None)
 }
 
-/// Ours and theirs of every group version that is served and that Kubernetes has.
+/// Returns the path, Engram's document and Kubernetes' document for every group version that both
+/// serve.
 fn documents() -> Vec<(String, Value, Value)> {
     let folder = programs::go_module(DOCUMENTS);
     let rows = Schema::builtin().resources().iter();
@@ -46,8 +47,8 @@ fn documents() -> Vec<(String, Value, Value)> {
     paths.into_iter().map(read).collect()
 }
 
-/// Without descriptions and enumerations (the published documents have none), lists of required
-/// fields sorted, and a reference in an `allOf` as if it stood alone.
+/// Normalizes a schema for comparison: removes descriptions and enums (the published documents have
+/// no enums), sorts `required` lists, and unwraps an `allOf` with a single reference.
 fn comparable(value: &Value) -> Value {
     match value {
         Value::Object(map) => {
@@ -102,7 +103,8 @@ fn schemas_are_those_of_the_published_documents() {
     assert!(different.is_empty(), "{} differ:\n{}", different.len(), different.join("\n"));
 }
 
-/// What a client sees of an operation: its action, its kind, its query parameters.
+/// Summarizes the client-visible parts of each operation, such as its action, kind and query
+/// parameters.
 fn operations(document: &Value) -> BTreeMap<(String, String), String> {
     let mut found = BTreeMap::new();
     for (path, item) in document["paths"].as_object().expect("paths") {
@@ -160,7 +162,7 @@ fn definitions_and_operations_of_version_two_are_those_of_the_published_document
         let (mut ours, mut theirs) =
             (comparable(definition), comparable(&theirs["definitions"][name]));
         for schema in [&mut ours, &mut theirs] {
-            // Theirs are also of the group versions that are off, and not of batch/v1beta1.
+            // Kubernetes' kind lists also include disabled group versions, and lack batch/v1beta1.
             schema.as_object_mut().map(|map| map.remove("x-kubernetes-group-version-kind"));
         }
         if ours != theirs {

@@ -1,5 +1,5 @@
-//! The published test data of `k8s.io/api`: one object of every kind as JSON, YAML and protobuf,
-//! with every field set, must come through the schema unchanged.
+//! Tests that the published test data of `k8s.io/api` round-trips through the schema unchanged. The
+//! data has one object of every kind, with every field set, as JSON, YAML and protobuf.
 //!
 //! The data is read from Go's module cache.
 
@@ -16,7 +16,8 @@ struct PublishedObject {
     protobuf: Vec<u8>,
 }
 
-/// `apps.v1.Deployment`, `admission.k8s.io.v1.AdmissionReview`, `core.v1.Pod`.
+/// Returns the type for a file name such as `apps.v1.Deployment`,
+/// `admission.k8s.io.v1.AdmissionReview` or `core.v1.Pod`.
 fn kind(name: &str) -> TypeId {
     let mut parts = name.rsplitn(3, '.');
     let (kind, version, group) = (parts.next(), parts.next(), parts.next());

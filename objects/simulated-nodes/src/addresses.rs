@@ -1,18 +1,19 @@
-//! Addresses of simulated pods and nodes.
+//! Allocates the IP addresses of simulated pods and nodes.
 //!
-//! Invariants: two that are there at the same time never get the same address; what the server
-//! already knows is kept over a restart; an address is free again when its owner is gone.
+//! Invariants: two objects that exist at the same time never get the same address. An address that
+//! is stored in the API server survives a restart. An address is released when its owner is
+//! deleted.
 
 use std::collections::{HashMap, HashSet};
 use std::net::Ipv4Addr;
 
 use k8s_openapi::api::core::v1::Node;
 
-/// `node-N` has the Nth address of `10.128.0.0/16`.
+/// The base of `10.128.0.0/16`, in which `node-N` has the Nth address.
 pub(super) const NUMBERED_NODES: Ipv4Addr = Ipv4Addr::new(10, 128, 0, 0);
-/// Where the addresses of all other nodes begin.
+/// The base address for nodes that are not named `node-N`.
 pub(super) const ADDED_NODES: Ipv4Addr = Ipv4Addr::new(10, 128, 130, 0);
-/// `10.200.0.0/14` has room for the pods of 1,024 nodes.
+/// The base of the pod range `10.200.0.0/14`, which is large enough for 1,024 nodes.
 const PODS: Ipv4Addr = Ipv4Addr::new(10, 200, 0, 0);
 const RANGES: u32 = 1024;
 const PER_RANGE: u32 = 254;
@@ -22,12 +23,12 @@ const PER_RANGE: u32 = 254;
 pub(super) struct Addresses {
     by_uid: HashMap<String, Ipv4Addr>,
     taken: HashSet<Ipv4Addr>,
-    /// The number that was given last, by range.
+    /// The most recently allocated offset in each range.
     last: HashMap<Ipv4Addr, u32>,
 }
 
 impl Addresses {
-    /// Notes the address that the server has for an object.
+    /// Records the address that the API server has stored for an object.
     pub(super) fn keep(&mut self, uid: &str, address: Ipv4Addr) {
         self.release(uid);
         self.by_uid.insert(uid.to_owned(), address);
@@ -40,13 +41,14 @@ impl Addresses {
         }
     }
 
-    /// The object's address: the one it has, or a free one of a range, or behind it if it is full.
+    /// Returns the object's address. If it has none, allocates a free address in `range`, or beyond
+    /// the range if the range is full.
     pub(super) fn of(&mut self, uid: &str, range: Ipv4Addr) -> Ipv4Addr {
         if let Some(address) = self.by_uid.get(uid) {
             return *address;
         }
         let at = |number| Ipv4Addr::from(range.to_bits().wrapping_add(number));
-        // After the last one given, so that an address rests before it is given again.
+        // Continue after the last allocation, so that a released address is not reused immediately.
         let last = self.last.get(&range).copied().unwrap_or(0);
         let mut numbers =
             (0..PER_RANGE).map(|step| 1 + (last + step) % PER_RANGE).chain(PER_RANGE..);
@@ -57,7 +59,8 @@ impl Addresses {
     }
 }
 
-/// The range of a node's pods: its `podCIDR` if that is a /24, else one by its address.
+/// Returns the pod range of a node: its `podCIDR` if that is a /24, or else a range derived from
+/// the node's address.
 pub(super) fn range_of(node: &Node, address: &str) -> Ipv4Addr {
     let given =
         node.spec.as_ref().and_then(|it| it.pod_cidr.as_ref()?.strip_suffix("/24")?.parse().ok());

@@ -1,4 +1,4 @@
-//! What pods ask of a node, and what it has left.
+//! The resources that pods request from a node, and the node's free capacity.
 
 use std::collections::BTreeMap;
 
@@ -12,7 +12,7 @@ use values::usage::{Amounts, ResourceSide, asked_of_spec};
 pub(super) struct NodeRoom(BTreeMap<String, i128>);
 
 impl NodeRoom {
-    /// What a node has left beside these pods.
+    /// Returns the capacity that remains free on a node with these pods.
     pub(super) fn free<'a>(node: &Node, pods: impl IntoIterator<Item = &'a Pod>) -> Self {
         let allocatable = json!(node.status.as_ref().map(|status| &status.allocatable));
         let mut free = Self::of(&Amounts::of_json(&allocatable));
@@ -22,7 +22,7 @@ impl NodeRoom {
         free
     }
 
-    /// What a pod with this spec needs.
+    /// Returns the resources that a pod with this spec requests.
     pub(super) fn asked(spec: Option<&PodSpec>) -> Self {
         let pod = json!({ "spec": spec });
         let mut requests = asked_of_spec(&pod, ResourceSide::Requests);
@@ -31,7 +31,8 @@ impl NodeRoom {
         Self::of(&requests)
     }
 
-    /// What a pod has, which is not what it asks for while a resize is pending.
+    /// Returns the resources granted to a pod, which differ from its requests while a resize is
+    /// pending.
     pub(super) fn granted(pod: &Pod) -> Self {
         let (mut spec, statuses) = (pod.spec.clone().unwrap_or_default(), container_statuses(pod));
         for container in spec.init_containers.iter_mut().flatten().chain(&mut spec.containers) {

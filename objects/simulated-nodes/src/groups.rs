@@ -1,8 +1,9 @@
-//! Node groups: a simulated node is copied while pods wait that would fit on a copy, and a copy is
-//! deleted when it has been idle for a while.
+//! Node groups: a simulated node is copied while there are pending pods that would fit on a copy,
+//! and a copy is deleted when it has been idle for a while.
 //!
-//! Invariants: a copy has the lowest free number in its name, so a stale cache or a restart doubles
-//! none. A copy is tainted one pass before it is deleted, so that the scheduler no longer uses it.
+//! Invariants: a copy is named with the lowest free number, so a stale cache or a restart never
+//! creates a duplicate. A copy is tainted one pass before it is deleted, so that the scheduler
+//! stops using it.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -31,16 +32,19 @@ use crate::capacity::NodeRoom;
 use crate::node::{self, HOSTNAME, MARK};
 use crate::program::after;
 
-/// The annotation that starts a group: the most copies of this node.
+/// The annotation that turns a node into a group. Its value is the maximum number of copies of the
+/// node.
 const COPIES_MAX: &str = "engram.dev/max-copies";
-/// The annotation that says after how many idle seconds a copy goes.
+/// The annotation that sets how many seconds a copy may be idle before it is deleted.
 const IDLE: &str = "engram.dev/idle-seconds";
 const IDLE_SECONDS: u16 = 60;
-/// Compat: the taint of the cluster autoscaler.
+/// The taint of a copy that is about to be deleted. Compat: the cluster autoscaler uses the same
+/// taint.
 const LEAVING: &str = "ToBeDeletedByClusterAutoscaler";
-/// For so long the scheduler may still fill a new copy: it tries a pod again within ten seconds.
+/// How long a copy counts as new, so that the scheduler can still fill it. The scheduler retries a
+/// pod within ten seconds.
 const FRESH_SECONDS: i64 = 15;
-/// For so long a pod that did not go to an empty copy gets no other.
+/// How long a pod cannot trigger another scale-up after it failed to be scheduled on an empty copy.
 const UNHELPED_SECONDS: i64 = 600;
 const PASS: Duration = Duration::from_secs(1);
 
@@ -54,16 +58,16 @@ struct NodeGroups {
     memories: Mutex<HashMap<ObjectKey, GroupMemory>>,
 }
 
-/// What one pass over a group leaves to the next. Losing it only delays a deletion.
+/// The state of a node group that is kept between passes. Losing it only delays a deletion.
 #[derive(Default)]
 struct GroupMemory {
-    /// Since when each idle copy has been so, by name.
+    /// The time at which each idle copy became idle, by node name.
     idle: HashMap<String, Timestamp>,
-    /// Until when a pod gets no copy, by uid.
+    /// The time until which each pod cannot trigger a scale-up, by pod UID.
     unhelped: HashMap<Option<String>, Timestamp>,
 }
 
-/// Works until shutdown.
+/// Scales the node groups until shutdown.
 pub(super) async fn run(context: &Context, node_count: usize) {
     let groups = Arc::new(NodeGroups {
         context: context.clone(),
@@ -154,7 +158,7 @@ impl NodeGroups {
         self.grow(model, copies.len(), most.into(), &waiting, rooms).await
     }
 
-    /// Adds copies for the waiting pods that fit into none of the rooms.
+    /// Adds copies for the pending pods that fit into none of the free capacities in `rooms`.
     async fn grow(
         &self,
         model: &Node,
@@ -167,7 +171,8 @@ impl NodeGroups {
         let mut unused = (1..=most)
             .map(|number| copy_of(model, number))
             .filter(|it| self.nodes.get(&ObjectKey::of(it)).is_none());
-        // Chosen before the first write, after which the cache may show more than was counted.
+        // Choose all copies before the first write, after which the cache may show more copies than
+        // were counted.
         let mut new = Vec::new();
         for pod in waiting {
             let asked = NodeRoom::asked(pod.spec.as_ref());
@@ -195,7 +200,8 @@ impl NodeGroups {
         Ok(())
     }
 
-    /// Takes a copy one step towards its deletion, or back.
+    /// Taints a copy that is due for deletion, or deletes it if it is already tainted. Removes the
+    /// taint if the copy is needed again.
     async fn retire(&self, copy: &Node, is_due: bool) -> Result<(), Error> {
         let is_leaving = taints(copy).iter().any(|it| it.key == LEAVING);
         // A kubelet may not delete a node.
@@ -217,7 +223,7 @@ impl NodeGroups {
     }
 }
 
-/// A node with the labels, the size and the users' taints of the model.
+/// Builds a node with the labels, the capacity and the user-defined taints of the template node.
 fn copy_of(model: &Node, number: usize) -> Node {
     let name = format!("{}-{number}", model.name_any());
     let own = taints(model).iter().filter(|it| !it.key.starts_with("node.kubernetes.io/"));
@@ -243,7 +249,7 @@ fn is_daemon(pod: &Pod) -> bool {
     controller_of(&pod.metadata).is_some_and(|owner| owner.kind == "DaemonSet")
 }
 
-/// Whether the scheduler has found no node for the pod, and this one would do if it were empty.
+/// Returns whether the pod is unschedulable and would fit on this node if the node were empty.
 fn would_take(node: &Node, pod: &Pod) -> bool {
     let Some(spec) = &pod.spec else { return false };
     let reason = condition(pod, "PodScheduled").and_then(|it| it.reason.as_deref());

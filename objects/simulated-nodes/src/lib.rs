@@ -1,12 +1,13 @@
-//! Simulated nodes: they register, send heartbeats, and do what the fields of their pods say,
-//! without containers. `docs/reference/simulated-nodes.md` has what users may rely on.
+//! Simulated nodes: they register, send heartbeats, and act out the specs of their pods without
+//! running containers. `docs/reference/simulated-nodes.md` describes the behavior that users may
+//! rely on.
 //!
-//! Invariants: what a pod does next follows from the pod as the server has it and from the time, so
-//! that a restart of this process loses nothing; a deleted node is not registered again; a node
-//! that is not marked as simulated is never touched. On a node that a user stopped nothing happens
-//! until it is started again.
+//! Invariants: a pod's next step depends only on the stored pod and the time, so a restart of this
+//! process loses nothing. A deleted node is not registered again. A node that is not marked as
+//! simulated is never modified. Nothing happens on a node that a user stopped until it is started
+//! again.
 //!
-//! Must not know: who made the pods, or how they were scheduled.
+//! Must not know: who created the pods, or how they were scheduled.
 
 mod addresses;
 mod capacity;
@@ -20,7 +21,8 @@ use controller_runtime::context::Context;
 use controller_runtime::controller::all_synced;
 use k8s_openapi::api::core::v1::{Node, Pod};
 
-/// How many pods or nodes are worked on at the same time: one process stands for many kubelets.
+/// The number of pods or nodes that are reconciled concurrently. One process simulates many
+/// kubelets.
 const WORKERS: usize = 32;
 
 /// Runs `node-1` to `node-{count}`, and the simulated nodes that users add, until shutdown.

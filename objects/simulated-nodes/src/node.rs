@@ -1,9 +1,9 @@
-//! What simulated nodes say of themselves, and their heartbeats.
+//! The status reports and heartbeats of simulated nodes.
 //!
-//! Invariants: the Lease is renewed every ten seconds while the node is there, the status every
-//! five minutes; what a user set on the node (labels, taints, size) is left alone. A node that a
-//! user stopped (`kubectl annotate node node-1 engram.dev/kubelet=stopped`) says nothing, as one
-//! that lost its power.
+//! Invariants: while a node exists, its Lease is renewed every ten seconds and its status every
+//! five minutes. Labels, taints and capacity that a user set are left alone. A node that a user
+//! stopped (`kubectl annotate node node-1 engram.dev/kubelet=stopped`) sends nothing, as if it had
+//! lost power.
 
 use std::collections::{HashMap, HashSet};
 use std::net::Ipv4Addr;
@@ -32,35 +32,37 @@ use crate::WORKERS;
 use crate::addresses::{ADDED_NODES, Addresses, NUMBERED_NODES};
 
 pub(super) const HOSTNAME: &str = "kubernetes.io/hostname";
-/// Marks a node as simulated: `true` on those of `--sim-nodes`, `added` on others.
+/// The annotation that marks a node as simulated. Its value is `true` on nodes from `--sim-nodes`,
+/// and `added` on other nodes.
 pub(super) const MARK: &str = "engram.dev/simulated";
-/// Stops a simulated node when it is `stopped`.
+/// The annotation that stops a simulated node when its value is `stopped`.
 const KUBELET: &str = "engram.dev/kubelet";
-/// *Source*: kubelet: a lease of 40 s, renewed every quarter of it.
+/// The duration of a node's Lease. *Source*: the kubelet uses 40 s and renews the Lease every 10 s.
 const LEASE_S: i32 = 40;
 const BEAT: Duration = Duration::from_secs(10);
-/// *Source*: kubelet: a status that did not change is sent again after five minutes.
+/// The interval at which an unchanged node status is sent again. *Source*: the kubelet.
 const STATUS_AGAIN: Duration = Duration::from_secs(300);
 const LEASES: &str = "kube-node-lease";
 
-/// The N of `node-N`.
+/// Returns N for a node named `node-N`.
 fn number_of(node: &Node) -> Option<u32> {
     node.metadata.name.as_ref()?.strip_prefix("node-")?.parse().ok()
 }
 
-/// The address that a node says it has.
+/// Returns the `InternalIP` address from a node's status.
 pub(super) fn address_of(node: &Node) -> Option<&str> {
     let addresses = node.status.as_ref()?.addresses.as_ref()?;
     addresses.iter().find(|it| it.type_ == "InternalIP").map(|it| it.address.as_str())
 }
 
-/// Whether the node is simulated, and not left over from a start with more `--sim-nodes`.
+/// Returns whether the node is simulated and is not left over from an earlier run with a larger
+/// `--sim-nodes`.
 pub(super) fn is_ours(node_count: usize, node: &Node) -> bool {
     let is_counted = number_of(node).is_none_or(|it| it as usize <= node_count);
     node.annotations().get(MARK).is_some_and(|mark| is_counted || mark != "true")
 }
 
-/// Whether it is ours, and no user has stopped it.
+/// Returns whether this process simulates the node and no user has stopped it.
 pub(super) fn is_alive(node_count: usize, node: &Node) -> bool {
     is_ours(node_count, node) && node.annotations().get(KUBELET).is_none_or(|it| it != "stopped")
 }
@@ -126,7 +128,7 @@ impl Kubelets {
             let mut report = self.report(&node, now);
             report["metadata"]["annotations"][MARK] = "true".into();
             (report["apiVersion"], report["kind"]) = ("v1".into(), "Node".into());
-            // The watch brings it back for its first beat.
+            // The watch queues the new node again for its first heartbeat.
             return match api.call(|to| to.create(&PostParams::default(), body(&report))).await {
                 Err(error) if !error::is_already_exists(&error) => Err(error.into()),
                 _ => Ok(None),
@@ -141,7 +143,8 @@ impl Kubelets {
                 api.patch_status(&key.name, &PatchParams::default(), &patch).await,
             )?;
         } else if self.last_beats.lock().get(&key).is_some_and(|last| last.elapsed() < BEAT) {
-            // A timer from before the node was stopped or replaced; the last beat has its own.
+            // This is a stale timer from before the node was stopped or replaced. The last
+            // heartbeat has set its own timer.
             return Ok(None);
         }
         renew(&Api::namespaced(self.context.client.clone(), LEASES), &key.name, &node, now).await?;
@@ -149,7 +152,7 @@ impl Kubelets {
         Ok(Some(BEAT))
     }
 
-    /// The node's status, and those of a kubelet's labels that it lacks.
+    /// Builds a patch with the node's status and any standard kubelet labels that the node lacks.
     fn report(&self, node: &Node, now: Timestamp) -> Value {
         let name = node.name_any();
         let address = match (address_of(node), number_of(node)) {
@@ -198,7 +201,7 @@ fn status(node: &Node, address: &str, now: Timestamp) -> Value {
     for (resource, amount) in given.capacity.iter().flatten() {
         capacity[resource] = json!(amount);
     }
-    // Pods are resized on it in every way that Kubernetes knows.
+    // The node declares support for every kind of in-place pod resize.
     let features =
         ["InPlacePodLevelResourcesVerticalScaling", "InPlacePodVerticalScalingInitContainers"];
     json!({

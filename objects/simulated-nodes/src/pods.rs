@@ -1,6 +1,7 @@
-//! Runs the pods of all simulated nodes: asks what comes next for each, and writes it.
+//! Runs the pods of all simulated nodes: computes the next action for each pod and writes it to the
+//! API server.
 //!
-//! Invariants: a status is written only onto the version of the pod that it was made from. A pod
+//! Invariants: a status is written only to the version of the pod from which it was computed. A pod
 //! that starts without a delay costs one write.
 
 use std::collections::HashMap;
@@ -37,13 +38,14 @@ struct PodRunner {
     queue: Queue<ObjectKey>,
     recorder: Recorder,
     addresses: Mutex<Addresses>,
-    /// By uid, when the annotation about failing probes was first seen as it is.
+    /// The time at which the current value of the failing-probes annotation was first seen, by pod
+    /// UID.
     annotated: Mutex<HashMap<String, Timestamp>>,
-    /// One resize at a time, so that two are not given the same room.
+    /// Serializes resizes, so that two pods are not granted the same free capacity.
     resizes: tokio::sync::Semaphore,
 }
 
-/// Works until shutdown.
+/// Runs the simulated pods until shutdown.
 pub(super) async fn run(context: &Context, node_count: usize) {
     let runner = Arc::new(PodRunner {
         context: context.clone(),
@@ -110,7 +112,7 @@ impl PodRunner {
         let _turn;
         if resize::is_wanted(&pod) {
             _turn = self.resizes.acquire().await;
-            // The informer may not show the resize before this one yet.
+            // List from the server, because the informer may not show the previous resize yet.
             let on_node =
                 ListParams::default().fields(&field_equals("spec.nodeName", &node.name_any()));
             let pods = Api::<Pod>::all(self.context.client.clone()).list(&on_node).await?;
@@ -144,7 +146,7 @@ impl PodRunner {
         PodSurroundings { now, host_ip, pod_ip, probes_annotated, resize_refusal: None }
     }
 
-    /// Returns whether something was written.
+    /// Performs the action, and returns whether anything was written.
     async fn write(
         &self,
         key: &ObjectKey,
@@ -162,7 +164,7 @@ impl PodRunner {
                 })
             }
             PodAction::Remove => {
-                // Another pod of the same name is another pod.
+                // The UID precondition protects a new pod with the same name.
                 let this_one = Preconditions { uid: pod.uid(), resource_version: None };
                 pods.delete(
                     &key.name,
@@ -171,7 +173,7 @@ impl PodRunner {
             }
         };
         match call.await {
-            // The watch brings the change that came first.
+            // The watch will deliver the conflicting change and queue the pod again.
             Err(error) if error::is_not_found(&error) || error::is_conflict(&error) => Ok(false),
             result => result.map(|()| true),
         }

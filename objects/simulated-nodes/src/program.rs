@@ -1,5 +1,5 @@
-//! What a container would do, by its fields: whether its image exists, how long it runs, how it
-//! ends, and how long it takes to stop.
+//! Derives a container's simulated behavior from its spec: whether its image exists, how long it
+//! runs, how it exits, and how long it takes to stop.
 
 use std::time::Duration;
 
@@ -9,17 +9,18 @@ use k8s_openapi::api::core::v1::{Container, EnvVar, Pod};
 use kube::ResourceExt as _;
 use values::shell::{self, ScriptEnd, ScriptRun};
 
-/// A pod's script for those of its containers whose command is unknown.
+/// The pod annotation with a script for the containers whose command the simulator does not know.
 const SCRIPT: &str = "engram.dev/script";
-/// Each container follows the script by itself, so its length times their number has this limit.
+/// The limit on the script's length times the number of containers, because each container
+/// interprets the script separately.
 const SCRIPT_BYTES_MAX: usize = 64 * 1024;
-/// Any number of variables may refer to one large annotation. The shell substitutes no value of
-/// this length, so a longer one is cut.
+/// The length at which environment values are truncated, because many variables may refer to one
+/// large annotation. The simulated shell never substitutes a value this long.
 const VALUE_BYTES_MAX: usize = 512;
-/// No registry has an image with one of these in its name.
+/// An image whose name contains any of these words is treated as nonexistent.
 const MISSING_WORDS: [&str; 4] = ["missing", "nonexistent", "does-not-exist", "doesnotexist"];
 
-/// Follows a command line in the container's environment.
+/// Simulates a command line in the container's environment.
 pub(super) fn follow<'a>(
     pod: &Pod,
     container: &Container,
@@ -29,7 +30,7 @@ pub(super) fn follow<'a>(
     shell::follow(&words, &environment(pod, container))
 }
 
-/// What the container's own command does.
+/// Simulates the container's own command.
 pub(super) fn of(pod: &Pod, container: &Container) -> ScriptRun {
     let mut run = follow(pod, container, container.command.iter().chain(&container.args).flatten());
     let image = container.image.as_deref().unwrap_or_default();
@@ -39,7 +40,7 @@ pub(super) fn of(pod: &Pod, container: &Container) -> ScriptRun {
     run
 }
 
-/// What the pod's annotation says in place of an unknown command.
+/// Simulates the script from the pod's annotation, which replaces an unknown command.
 pub(super) fn stand_in(pod: &Pod, container: &Container) -> Option<ScriptRun> {
     let script = pod.annotations().get(SCRIPT)?;
     if script.len().saturating_mul(pod.spec.as_ref()?.containers.len()) > SCRIPT_BYTES_MAX {
@@ -48,7 +49,7 @@ pub(super) fn stand_in(pod: &Pod, container: &Container) -> Option<ScriptRun> {
     Some(shell::follow(&["sh", "-c", script], &environment(pod, container)))
 }
 
-/// How many seconds the container's `preStop` hook takes.
+/// Returns how many seconds the container's `preStop` hook takes.
 pub(super) fn stop_seconds(pod: &Pod, container: &Container) -> i64 {
     let Some(hook) = container.lifecycle.as_ref().and_then(|it| it.pre_stop.as_ref()) else {
         return 0;
@@ -61,22 +62,22 @@ pub(super) fn stop_seconds(pod: &Pod, container: &Container) -> i64 {
     }
 }
 
-/// Whether no registry has this image.
+/// Returns whether the image is treated as nonexistent.
 pub(super) fn is_missing(image: &str) -> bool {
     MISSING_WORDS.iter().any(|word| image.contains(word))
 }
 
-/// The last part of an image's name, without tag and digest.
+/// Returns the last path segment of an image name, without tag and digest.
 fn repository(image: &str) -> &str {
     image.rsplit('/').next().and_then(|last| last.split([':', '@']).next()).unwrap_or_default()
 }
 
-/// Rounded up: a status has no smaller times.
+/// Rounds a duration up to whole seconds, the resolution of the times in a status.
 pub(super) fn whole_seconds(time: Duration) -> i64 {
     i64::try_from(time.as_millis().div_ceil(1000)).unwrap_or(i64::MAX)
 }
 
-/// So many seconds later, or the end of time.
+/// Adds seconds to a time, saturating on overflow.
 pub(super) fn after(time: Timestamp, seconds: i64) -> Timestamp {
     saturating_add(time, SignedDuration::from_secs(seconds))
 }

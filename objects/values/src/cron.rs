@@ -1,13 +1,16 @@
-//! Cron lines: five fields, or a word such as `@daily`, and when they are next met.
+//! Parses cron schedules (five fields, or a descriptor such as `@daily`) and computes when they
+//! fire.
 //!
-//! Shape: minute, hour, day of month, month, day of week; `*`, `?`, lists, ranges, steps, names of
-//! months and days; `@hourly` and its kin, `@every 1h30m`; in old objects a zone before all that,
-//! `TZ=Europe/Berlin 0 3 * * *`.
+//! Shape: minute, hour, day of month, month, day of week; `*`, `?`, lists, ranges, steps, and names
+//! of months and days; descriptors such as `@hourly` and `@every 1h30m`; and, in old objects, a
+//! time zone prefix: `TZ=Europe/Berlin 0 3 * * *`.
 //!
-//! Invariants: a line is met at the minutes that its fields fit to as the clocks of its zone show
-//! them: twice where clocks go back over them, never where clocks leave them out. A day is met by
-//! either of the day fields if both are restricted, else by both; `*` does not restrict, a step
-//! above 1 does. *Source*: the parser that Kubernetes uses, robfig/cron 3.0.1.
+//! Invariants: a schedule fires at the minutes that match its fields in its zone's local time, so
+//! twice in an hour that daylight saving time repeats and never in an hour that it skips. If both
+//! day fields are restricted, a day must match either; otherwise it must match both. `*` is not a
+//! restriction, but a step above 1 is.
+//!
+//! *Source*: the parser that Kubernetes uses, robfig/cron 3.0.1.
 
 mod calendar;
 mod error;
@@ -22,26 +25,26 @@ use crate::{duration, zone};
 use calendar::Calendar;
 pub use error::ScheduleError;
 
-/// When to act.
+/// A parsed cron schedule.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Schedule {
-    /// The zone that the line itself names.
+    /// The time zone from the schedule's `TZ=` or `CRON_TZ=` prefix.
     zone: Option<TimeZone>,
     times: Times,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq)]
 enum Times {
-    /// At minutes of the calendar.
+    /// The schedule fires at the minutes that match five cron fields.
     Calendar(Calendar),
-    /// Always after so long, in whole seconds.
+    /// The schedule fires at a fixed interval, in whole seconds.
     Every(SignedDuration),
 }
 
 impl Schedule {
-    /// Reads a line.
+    /// Parses a cron schedule.
     ///
-    /// *Errors*: what is wrong with it, in the words of Kubernetes' parser.
+    /// *Errors*: the message of Kubernetes' cron parser.
     pub fn parse(line: &str) -> Result<Self, ScheduleError> {
         if line.is_empty() {
             return Err(ScheduleError::Empty);
@@ -57,8 +60,8 @@ impl Schedule {
         Ok(Schedule { zone: Some(found?), times: Times::parse(rest.trim())? })
     }
 
-    /// The first time after `after`; `None` if there is none in this year and the next five. The
-    /// zone counts where the line names none.
+    /// Returns the first scheduled time after `after`, or `None` if there is none in this year or
+    /// the next five. `zone` applies if the schedule has no zone of its own.
     pub fn next(&self, after: Timestamp, zone: &TimeZone) -> Option<Timestamp> {
         match &self.times {
             Times::Calendar(calendar) => calendar.next(after, self.zone.as_ref().unwrap_or(zone)),
@@ -66,9 +69,9 @@ impl Schedule {
         }
     }
 
-    /// The last time after `after` and not after `until`.
+    /// Returns the last scheduled time that is after `after` and not after `until`.
     ///
-    /// It takes few steps also when `after` lies years back.
+    /// The search takes few steps even if `after` is years in the past.
     pub fn last(&self, after: Timestamp, until: Timestamp, zone: &TimeZone) -> Option<Timestamp> {
         if let Times::Every(every) = self.times {
             let start = whole_seconds(after);
@@ -76,7 +79,7 @@ impl Schedule {
             let passed = SignedDuration::from_secs(periods * every.as_secs());
             return start.checked_add(passed).ok().filter(|_| periods > 0);
         }
-        // Looked for in the last hour, then in the last eight, and so on.
+        // Search the last hour, then the last eight hours, and so on.
         let mut width = SignedDuration::from_hours(1);
         loop {
             let from = until.checked_sub(width).map_or(after, |from| from.max(after));

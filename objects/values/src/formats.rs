@@ -1,14 +1,16 @@
-//! Kubernetes' formats of names, keys and similar strings, with its error messages.
+//! Validates Kubernetes' formats of names, keys and similar strings, with its error messages.
 //!
-//! Each rule returns what is wrong, nothing when the text fits (and then allocates nothing).
-//! Must not know: where the text stands.
+//! Each function returns a list of errors. For a valid string the list is empty and nothing is
+//! allocated.
+//!
+//! Must not know: which field a string belongs to.
 
 use std::borrow::Cow;
 
-/// What is wrong with a text: one entry per broken rule.
+/// The validation errors of a string, one per violated rule.
 pub type Faults = Vec<Cow<'static, str>>;
 
-/// A written form.
+/// A function that validates a string format.
 pub type Format = fn(&str) -> Faults;
 
 const LABEL: &str = "[a-z0-9]([-a-z0-9]*[a-z0-9])?";
@@ -22,7 +24,7 @@ const KEY_WORDS: &str = "must consist of alphanumeric characters, '-', '_' or '.
 const LABEL_VALUE_WORDS: &str = "a valid label must be an empty string or consist of alphanumeric \
     characters, '-', '_' or '.', and must start and end with an alphanumeric character";
 
-/// The words for a text that does not match the pattern `shape`.
+/// Builds the error message for a string that does not match the pattern `shape`.
 pub fn mismatch(words: &str, shape: &str, examples: &[&str]) -> Cow<'static, str> {
     if examples.is_empty() {
         return format!("{words} (regex used for validation is '{shape}')").into();
@@ -35,7 +37,8 @@ fn lower_or_digit(byte: u8) -> bool {
     byte.is_ascii_lowercase() || byte.is_ascii_digit()
 }
 
-/// Whether the first and the last byte satisfy `edge` and all between satisfy it or are in `inner`.
+/// Returns whether the first and last byte satisfy `edge`, and every byte between satisfies `edge`
+/// or is in `inner`.
 fn framed(text: &str, edge: fn(u8) -> bool, inner: &[u8]) -> bool {
     let bytes = text.as_bytes();
     match (bytes.first(), bytes.last()) {
@@ -52,7 +55,7 @@ fn is_label(text: &str) -> bool {
     framed(text, lower_or_digit, b"-")
 }
 
-/// Whether the text has the form of a DNS subdomain, of any length.
+/// Returns whether a string has the form of a DNS subdomain, ignoring its length.
 pub fn is_subdomain(text: &str) -> bool {
     text.split('.').all(is_label)
 }
@@ -61,7 +64,7 @@ fn is_key(text: &str) -> bool {
     framed(text, |byte| byte.is_ascii_alphanumeric(), b"-_.")
 }
 
-/// A DNS label: at most 63 bytes of lower case letters, digits and dashes.
+/// Validates a DNS label: at most 63 bytes of lowercase letters, digits and dashes.
 pub fn dns_label(text: &str) -> Faults {
     let mut faults = too_long(text, 63);
     if !is_label(text) {
@@ -74,12 +77,12 @@ pub fn dns_label(text: &str) -> Faults {
     faults
 }
 
-/// A DNS label; the message for a long one counts bytes.
+/// Validates a DNS label, with a length error that says "bytes" instead of "characters".
 pub fn short_name(text: &str) -> Faults {
     called_bytes(dns_label(text))
 }
 
-/// A DNS subdomain whose labels may have underscores, also at their beginning.
+/// Validates a DNS subdomain whose labels may contain or start with an underscore.
 pub fn subdomain_with_underscore(text: &str) -> Faults {
     const WORDS: &str = "a lowercase RFC 1123 subdomain must consist of lower case alphanumeric \
         characters, '_', '-' or '.', and must start and end with an alphanumeric character";
@@ -93,7 +96,7 @@ pub fn subdomain_with_underscore(text: &str) -> Faults {
     faults
 }
 
-/// DNS labels joined by dots, at most 253 bytes.
+/// Validates a DNS subdomain: DNS labels joined by dots, at most 253 bytes.
 pub fn dns_subdomain(text: &str) -> Faults {
     let mut faults = too_long(text, 253);
     if !is_subdomain(text) {
@@ -103,7 +106,7 @@ pub fn dns_subdomain(text: &str) -> Faults {
     faults
 }
 
-/// A DNS subdomain in which letters may be upper case.
+/// Validates a DNS subdomain that may contain uppercase letters.
 pub fn any_case_subdomain(text: &str) -> Faults {
     const WORDS: &str = "an RFC 1123 subdomain must consist of alphanumeric characters, '-' or \
         '.', and must start and end with an alphanumeric character";
@@ -115,7 +118,7 @@ pub fn any_case_subdomain(text: &str) -> Faults {
     faults
 }
 
-/// A DNS label that starts with a letter.
+/// Validates a DNS label that must start with a letter (RFC 1035).
 pub fn dns_1035_label(text: &str) -> Faults {
     const WORDS: &str = "a DNS-1035 label must consist of lower case alphanumeric characters or \
         '-', start with an alphabetic character, and end with an alphanumeric character";
@@ -126,7 +129,7 @@ pub fn dns_1035_label(text: &str) -> Faults {
     faults
 }
 
-/// `*.` and a DNS subdomain.
+/// Validates a wildcard subdomain: `*.` followed by a DNS subdomain.
 pub fn wildcard_subdomain(text: &str) -> Faults {
     const WORDS: &str = "a wildcard DNS-1123 subdomain must start with '*.', followed by a valid \
         DNS subdomain, which must consist of lower case alphanumeric characters, '-' or '.' and \
@@ -139,7 +142,7 @@ pub fn wildcard_subdomain(text: &str) -> Faults {
     faults
 }
 
-/// A label key: an optional DNS subdomain and a slash, then a name of at most 63 bytes.
+/// Validates a label key: an optional DNS subdomain and a slash, then a name of at most 63 bytes.
 pub fn qualified_name(text: &str) -> Faults {
     const EXAMPLES: [&str; 3] = ["MyName", "my.name", "123-abc"];
     let (prefix, name) = match text.split_once('/') {
@@ -167,7 +170,7 @@ pub fn qualified_name(text: &str) -> Faults {
     faults
 }
 
-/// A DNS subdomain; the message for a long one counts bytes.
+/// Validates a DNS subdomain, with a length error that says "bytes" instead of "characters".
 pub fn long_name(text: &str) -> Faults {
     let mut faults = dns_subdomain(text);
     if text.len() > 253 {
@@ -176,7 +179,7 @@ pub fn long_name(text: &str) -> Faults {
     faults
 }
 
-/// The value of a label: empty, or at most 63 bytes.
+/// Validates a label value, which is empty or at most 63 bytes long.
 pub fn label_value(text: &str) -> Faults {
     let mut faults = called_bytes(too_long(text, 63));
     if !text.is_empty() && !is_key(text) {
@@ -186,7 +189,7 @@ pub fn label_value(text: &str) -> Faults {
     faults
 }
 
-/// What can stand in a URL path as one segment.
+/// Validates that a name can be used as one segment of a URL path.
 pub fn path_segment(text: &str) -> Faults {
     match text {
         "." | ".." => vec![format!("may not be '{text}'").into()],
@@ -194,13 +197,13 @@ pub fn path_segment(text: &str) -> Faults {
     }
 }
 
-/// The beginning of a path segment.
+/// Validates that a string can be the prefix of a URL path segment.
 pub fn path_segment_prefix(text: &str) -> Faults {
     let broken = ['/', '%'].into_iter().filter(|illegal| text.contains(*illegal));
     broken.map(|illegal| format!("may not contain '{illegal}'").into()).collect()
 }
 
-/// The name of a port: at most 15 bytes, at least one letter.
+/// Validates a port name: at most 15 bytes, with at least one letter.
 pub fn port_name(text: &str) -> Faults {
     let mut faults = too_long(text, 15);
     let mut unless = |fits: bool, words: &'static str| {
@@ -219,7 +222,7 @@ pub fn port_name(text: &str) -> Faults {
     faults
 }
 
-/// An identifier of the language C.
+/// Validates a C identifier.
 pub fn c_identifier(text: &str) -> Faults {
     const WORDS: &str = "a valid C identifier must start with alphabetic character or '_', \
         followed by a string of alphanumeric characters or '_'";
@@ -230,7 +233,7 @@ pub fn c_identifier(text: &str) -> Faults {
     if fits { Vec::new() } else { vec![mismatch(WORDS, "[A-Za-z_][A-Za-z0-9_]*", &examples)] }
 }
 
-/// The name of an environment variable: printable ASCII without `=`.
+/// Validates the name of an environment variable: printable ASCII without `=`.
 pub fn environment_name(text: &str) -> Faults {
     const WORDS: &str = "a valid environment variable name must consist only of printable ASCII \
         characters other than '='";
@@ -244,7 +247,7 @@ pub fn environment_name(text: &str) -> Faults {
     faults
 }
 
-/// A key of a ConfigMap or Secret: what can be a file name.
+/// Validates a key of a ConfigMap or Secret, which must be usable as a file name.
 pub fn config_key(text: &str) -> Faults {
     const WORDS: &str =
         "a valid config key must consist of alphanumeric characters, '-', '_' or '.'";
@@ -263,7 +266,7 @@ pub fn config_key(text: &str) -> Faults {
     faults
 }
 
-/// The name of an HTTP header.
+/// Validates the name of an HTTP header.
 pub fn header_name(text: &str) -> Faults {
     const WORDS: &str = "a valid HTTP header must consist of alphanumeric characters or '-'";
     let fits =
@@ -271,7 +274,7 @@ pub fn header_name(text: &str) -> Faults {
     if fits { Vec::new() } else { vec![mismatch(WORDS, "[-A-Za-z0-9]+", &["X-Header-Name"])] }
 }
 
-/// Digits and a percent sign.
+/// Validates a percentage: digits followed by `%`.
 pub fn percent(text: &str) -> Faults {
     const WORDS: &str = "a valid percent string must be a numeric string followed by an ending '%'";
     let digits = text.strip_suffix('%').unwrap_or("");
@@ -281,7 +284,8 @@ pub fn percent(text: &str) -> Faults {
     vec![mismatch(WORDS, "[0-9]+%", &["1%", "93%"])]
 }
 
-/// Compat: bytes are counted and called characters, except for the values and prefixes of labels.
+/// Returns an error if a string is too long. Compat: the length is in bytes, but the message says
+/// "characters", except for label values and label prefixes.
 fn too_long(text: &str, bytes_max: usize) -> Faults {
     if text.len() > bytes_max {
         vec![format!("must be no more than {bytes_max} characters").into()]

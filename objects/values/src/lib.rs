@@ -1,9 +1,11 @@
-//! The value languages of Kubernetes: short texts inside objects that the API server checks and the
-//! controllers follow.
+//! Parsers for the small languages inside Kubernetes objects, such as quantities, selectors and
+//! cron schedules. The API server validates these strings and the controllers act on them.
 //!
-//! Invariant: each language has one parser, here, so that a text which was accepted is understood.
-//! Pure: no clock, no files. Must not know: HTTP; kinds, except for [`usage`], by which the server
-//! charges what the controllers count.
+//! Invariant: each language has exactly one parser, in this crate, so the controllers understand
+//! every string that the API server accepted. The crate is pure: no clock, no files.
+//!
+//! Must not know: HTTP; kinds, except in [`usage`], which the server and the controllers share for
+//! quota accounting.
 
 pub mod cron;
 pub mod formats;

@@ -1,8 +1,9 @@
-//! Kubernetes' quantities: a decimal number with a suffix, `500m`, `1.5Gi`, `1e3`.
+//! Kubernetes resource quantities: a decimal number with a suffix, such as `500m`, `1.5Gi` or
+//! `1e3`.
 //!
-//! Invariant: digits have no leading zero, and none at all for zero; nothing is ever expanded by an
-//! exponent, so that a short text cannot become a long number. Compat: what is printed is what
-//! `resource.Quantity` prints, also where it keeps the text as it was written.
+//! Invariant: the digits have no leading zero, and zero has no digits; exponents are never
+//! expanded, so a short string cannot become a long number. Compat: the output equals that of
+//! `resource.Quantity`, including the cases where it keeps the original text.
 
 mod amount;
 mod grammar;
@@ -15,23 +16,23 @@ use std::cmp::Ordering;
 pub use amount::Amount;
 use grammar::{QuantityForm, QuantityParts};
 
-/// The smallest part that is kept: 10⁻⁹. What is smaller is rounded up to it.
+/// The exponent of the smallest precision, 10⁻⁹. Smaller fractions are rounded up.
 const NANO: i64 = -9;
-/// Digits up to which Kubernetes keeps a text as it was written.
+/// The maximum number of digits for which Kubernetes keeps a quantity's original text.
 const KEPT_DIGITS_MAX: usize = 18;
-/// What a binary quantity is capped at: the largest of 64 bits.
+/// The maximum value of a binary quantity: the largest signed 64-bit integer.
 const CAP: &str = "9223372036854775807";
 
-/// Why a text is not a quantity, in Kubernetes' words.
+/// An error from parsing a quantity, with Kubernetes' message.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum QuantityError {
-    /// It does not look like one.
+    /// The text does not match the quantity syntax.
     #[error(
         "quantities must match the regular expression \
          '^([+-]?[0-9.]+)([eEinumkKMGTP]*[-+]?[0-9]*)$'"
     )]
     Format,
-    /// Its suffix is invalid.
+    /// The suffix is invalid.
     #[error("unable to parse quantity's suffix")]
     Suffix,
 }
@@ -43,14 +44,14 @@ pub struct Quantity {
     digits: Vec<u8>,
     exponent: i64,
     form: QuantityForm,
-    /// The text, where Kubernetes prints it again as it was written.
+    /// The original text, if Kubernetes would print it unchanged.
     kept: Option<String>,
 }
 
 impl Quantity {
-    /// Reads a text; spaces around it do not count.
+    /// Parses a quantity, ignoring surrounding whitespace.
     ///
-    /// *Errors*: what Kubernetes says of it.
+    /// *Errors*: the format or the suffix is invalid.
     pub fn parse(text: &str) -> Result<Self, QuantityError> {
         let text = text.trim();
         let parts = QuantityParts::read(text)?;
@@ -83,17 +84,17 @@ impl Quantity {
         Ok(result)
     }
 
-    /// Whether it is nothing.
+    /// Returns whether the quantity is zero.
     pub fn is_zero(&self) -> bool {
         self.digits.is_empty()
     }
 
-    /// Whether it is less than nothing.
+    /// Returns whether the quantity is less than zero.
     pub fn is_negative(&self) -> bool {
         self.negative && !self.is_zero()
     }
 
-    /// Whether nothing stands behind the point.
+    /// Returns whether the quantity is a whole number.
     pub fn is_whole(&self) -> bool {
         self.is_zero() || self.exponent >= 0 || self.fraction_is_zero()
     }
@@ -104,7 +105,8 @@ impl Quantity {
         self.digits.len() >= places && self.digits[from..].iter().all(|digit| *digit == b'0')
     }
 
-    /// Rounds away from zero to a multiple of `10^exponent`; says whether it had been one.
+    /// Rounds away from zero to a multiple of `10^exponent`. Returns true if the value already was
+    /// such a multiple.
     pub fn round_up(&mut self, exponent: i64) -> bool {
         let exact = !self.round_away(exponent);
         if !exact {
@@ -113,7 +115,7 @@ impl Quantity {
         exact
     }
 
-    /// True when something was cut off.
+    /// Rounds away from zero, and returns true if non-zero digits were discarded.
     fn round_away(&mut self, exponent: i64) -> bool {
         if self.is_zero() || self.exponent >= exponent {
             return false;
@@ -134,7 +136,7 @@ impl Quantity {
         self.digits.drain(..zeros);
     }
 
-    /// Compares the magnitude with that of other digits.
+    /// Compares the absolute value of this quantity with `digits · 10^exponent`.
     fn magnitude(&self, digits: &[u8], exponent: i64) -> Ordering {
         match (self.digits.is_empty(), digits.is_empty()) {
             (true, true) => return Ordering::Equal,
@@ -156,7 +158,8 @@ impl Quantity {
         })
     }
 
-    /// The canonical form of a decimal: no digits behind the point, an exponent by threes.
+    /// Formats the canonical decimal form: no fraction, and an exponent that is a multiple of
+    /// three.
     fn decimal(&self, form: QuantityForm) -> String {
         let significant =
             self.digits.iter().rposition(|digit| *digit != b'0').map_or(0, |at| at + 1);
@@ -175,7 +178,8 @@ impl Quantity {
         }
     }
 
-    /// The canonical form of whole bytes: a multiple of the largest power of 1024.
+    /// Formats the canonical binary form, with the largest power of 1024 that divides the value.
+    /// Returns `None` unless the value is a whole number of at least 1024.
     fn binary(&self) -> Option<String> {
         let whole = self.as_u64()?;
         let mut number = whole;
@@ -188,7 +192,7 @@ impl Quantity {
         (whole >= 1024).then(|| format!("{number}{suffix}"))
     }
 
-    /// The magnitude, when it is whole and fits 64 bits.
+    /// Returns the absolute value if it is a whole number that fits in 64 bits.
     fn as_u64(&self) -> Option<u64> {
         if !self.is_whole() {
             return None;
@@ -203,7 +207,7 @@ impl Quantity {
 }
 
 impl std::fmt::Display for Quantity {
-    /// As Kubernetes prints it.
+    /// Formats the quantity as Kubernetes does.
     fn fmt(&self, formatter: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         if let Some(kept) = &self.kept {
             return formatter.write_str(kept);
@@ -239,7 +243,7 @@ impl PartialOrd for Quantity {
 }
 
 impl Ord for Quantity {
-    /// By value: `1000m` equals `1`.
+    /// Compares by numeric value, so `1000m` equals `1`.
     fn cmp(&self, other: &Self) -> Ordering {
         match (self.is_negative(), other.is_negative()) {
             (false, false) => self.magnitude(&other.digits, other.exponent),
@@ -250,7 +254,8 @@ impl Ord for Quantity {
     }
 }
 
-/// Compat: beyond the suffixes there are, Kubernetes prints none.
+/// Returns the SI suffix for an exponent. Compat: Kubernetes prints no suffix for an exponent that
+/// has none.
 fn decimal_suffix(exponent: i64) -> &'static str {
     match exponent {
         -9 => "n",
@@ -266,7 +271,8 @@ fn decimal_suffix(exponent: i64) -> &'static str {
     }
 }
 
-/// Compat: whether Kubernetes takes a text for canonical already, by a rule of thumb.
+/// Returns whether the original text is kept for printing. Compat: this is Kubernetes' heuristic
+/// for text that is already canonical.
 fn is_kept(parts: &QuantityParts<'_>, digits: &[u8]) -> bool {
     let exponent = parts.exponent;
     match parts.form {
@@ -291,7 +297,7 @@ fn is_kept(parts: &QuantityParts<'_>, digits: &[u8]) -> bool {
     }
 }
 
-/// Digits times `1024^times`, without a machine number's limits.
+/// Multiplies decimal digits by `1024^times` with arbitrary precision.
 fn times_1024(digits: &[u8], times: i32) -> Vec<u8> {
     let mut result = digits.to_vec();
     for _ in 0..times {

@@ -1,8 +1,9 @@
-//! Label selectors: read from a query (`a=b,c in (d,e)`) or from an object (`matchLabels`), printed
-//! back, and matched.
+//! Parses, prints and matches label selectors, from a query string (`a=b,c in (d,e)`) or from an
+//! object (`matchLabels`).
 //!
 //! Invariant: a parsed selector prints to one canonical text, and that text parses to an equal
-//! selector. Error texts are kube-apiserver's, since clients show them as they are.
+//! selector. The error messages are kube-apiserver's, because clients display them unchanged.
+//!
 //! Must not know: requests, storage, or any kind.
 
 mod labels;
@@ -14,7 +15,7 @@ use std::fmt;
 
 pub use labels::{LabelSelector, Operator, Requirement};
 
-/// A selector that does not parse: 400 BadRequest with this text as its message.
+/// An error from parsing a selector. The text becomes the message of a 400 Bad Request response.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("{0}")]
 pub struct SelectorError(pub String);
@@ -25,9 +26,9 @@ impl SelectorError {
     }
 }
 
-/// A borrowed map of texts by name: labels, or selectable fields.
+/// A borrowed map from names to strings, such as labels or selectable fields.
 pub trait Lookup {
-    /// The value under `name`, if there is one.
+    /// Returns the value for `name`, if there is one.
     fn lookup(&self, name: &str) -> Option<&str>;
 }
 
@@ -43,21 +44,23 @@ impl<S: std::hash::BuildHasher> Lookup for HashMap<String, String, S> {
     }
 }
 
-/// A JSON object such as `metadata.labels`; values that are no texts count as absent.
+/// Looks up keys in a JSON object such as `metadata.labels`. Values that are not strings count as
+/// absent.
 impl Lookup for serde_json::Map<String, serde_json::Value> {
     fn lookup(&self, name: &str) -> Option<&str> {
         self.get(name).and_then(serde_json::Value::as_str)
     }
 }
 
-/// A JSON value: `null` and everything else that is not an object is an empty map.
+/// Looks up keys in a JSON value. `null` and other non-objects act as an empty map.
 impl Lookup for serde_json::Value {
     fn lookup(&self, name: &str) -> Option<&str> {
         self.get(name).and_then(serde_json::Value::as_str)
     }
 }
 
-/// A few pairs in any order. Objects have few labels: looking through them beats hashing.
+/// Looks up keys in unsorted pairs. Objects have few labels, so a linear search is faster than
+/// hashing.
 impl<K: AsRef<str>, V: AsRef<str>> Lookup for [(K, V)] {
     fn lookup(&self, name: &str) -> Option<&str> {
         self.iter().find(|(key, _)| key.as_ref() == name).map(|(_, value)| value.as_ref())

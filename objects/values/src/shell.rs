@@ -1,8 +1,8 @@
-//! The small shell of simulated nodes. It runs nothing: it finds how long a script would take, what
-//! it would print and how it would end.
+//! A minimal shell interpreter for simulated nodes. It executes nothing; it computes how long a
+//! script would take, what it would print and how it would exit.
 //!
-//! Invariant: it reads a script once, from left to right, and gives up at the first command that it
-//! would have to run and does not know. So there are no loops.
+//! Invariant: it reads a script once, from left to right, and gives up at the first unknown command
+//! that it would have to run. Loops are therefore not supported.
 
 mod output;
 
@@ -11,47 +11,48 @@ use std::time::Duration;
 use self::output::OutputTarget;
 pub use self::output::ScriptOutput;
 
-/// A longer script counts as unknown.
+/// The maximum script length. The outcome of a longer script is unknown.
 const SCRIPT_BYTES_MAX: usize = 16 * 1024;
-/// A longer value of a variable counts as unknown.
+/// The maximum length of a variable's value. A longer value is treated as unknown.
 const VALUE_BYTES_MAX: usize = 256;
-/// Stands in a word for what only a real shell could fill in.
+/// A marker within a shell word for a value that only a real shell could expand.
 const UNKNOWN: &str = "\0";
-/// Stands for a `>` outside quotes.
+/// A marker for an unquoted `>`.
 const REDIRECT: char = '\u{1}';
-/// Stands for the time at which a text is printed.
+/// A marker that is replaced by the current date when the output is printed.
 const DATE: char = '\u{2}';
-/// A script that has printed more counts as unknown from there on.
+/// The maximum output size. After a script has printed more, the rest of its outcome is unknown.
 const OUTPUT_BYTES_MAX: usize = 256 * 1024;
 
-/// The names and values of variables; a later one hides an earlier one.
+/// Environment variables as name and value pairs. A later pair overrides an earlier pair with the
+/// same name.
 pub type Environment<'a> = &'a [(&'a str, &'a str)];
 
 /// How a script ends.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum ScriptEnd {
-    /// With this code.
+    /// The script exits with this code.
     Exit(i32),
-    /// It runs until it is stopped.
+    /// The script runs until it is stopped.
     Never,
-    /// It reaches something that this shell does not know.
+    /// The script reaches a command or syntax that this interpreter does not support.
     Unknown,
 }
 
-/// What a command line would do.
+/// The simulated outcome of a command line.
 #[derive(Debug, PartialEq, Eq)]
 pub struct ScriptRun {
-    /// The time until its end, or until it reaches what is unknown.
+    /// The time until the script exits or reaches an unsupported command.
     pub takes: Duration,
-    /// How it ends.
+    /// How the script ends.
     pub end: ScriptEnd,
-    /// What it prints, in order.
+    /// The script's output, in order.
     pub output: Vec<ScriptOutput>,
-    /// The files that it removes permanently, and when.
+    /// The files that the script removes and does not recreate, each with the time of removal.
     pub removed: Vec<(String, Duration)>,
 }
 
-/// Follows a command line, which may call a shell.
+/// Simulates a command line, which may invoke a shell.
 pub fn follow(words: &[&str], environment: Environment<'_>) -> ScriptRun {
     let mut shell = Shell { environment, ..Shell::default() };
     let result = match words {
@@ -76,17 +77,17 @@ fn base_name(path: &str) -> &str {
     path.rsplit('/').next().unwrap_or(path)
 }
 
-/// The status of a command, or the end of the whole script.
+/// The exit status of a command, or `Err` if the whole script ends.
 type CommandStatus = Result<i32, ScriptEnd>;
 
-/// Where the shell is in an `if`.
+/// The interpreter's state within an `if` statement.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Branch {
     Condition,
     Chosen,
-    /// Skipped; a later one may be chosen.
+    /// The current branch is skipped, but a later branch may still be taken.
     Open,
-    /// Skipped, as all later ones are.
+    /// The current branch and all later branches are skipped.
     Closed,
 }
 
@@ -133,7 +134,8 @@ impl Shell<'_> {
         !matches!(self.branches.last(), Some(Branch::Open | Branch::Closed))
     }
 
-    /// Follows a word of an `if`; returns whether it is one.
+    /// Updates the branch state for a keyword of an `if` statement. Returns whether the word is
+    /// such a keyword.
     fn keyword(&mut self, word: &str, is_due: bool) -> bool {
         if word == "if" {
             let is_run = is_due && self.is_active();
@@ -202,8 +204,8 @@ impl Shell<'_> {
     }
 }
 
-/// Takes the words of one command off a script, with the operator behind them: `;`, `&&` or `||`.
-/// None for pipes, subshells and jobs in the background.
+/// Consumes the next command of a script, and returns its words and the operator after it (`;`,
+/// `&&` or `||`). Returns `None` for pipes, subshells and background jobs.
 fn next_command(
     rest: &mut &str,
     environment: Environment<'_>,
@@ -257,7 +259,8 @@ fn take_letter(rest: &mut &str) -> Option<char> {
     Some(letter)
 }
 
-/// Takes what follows a `$`: `NAME`, `{NAME}`, or Kubernetes' `(NAME)`.
+/// Consumes and expands the variable reference after a `$`: `NAME`, `{NAME}`, or Kubernetes'
+/// `(NAME)`.
 fn variable(rest: &mut &str, environment: Environment<'_>) -> Option<String> {
     let is_behind_name = |c: char| !c.is_ascii_alphanumeric() && c != '_';
     let (name, after) = match rest.strip_prefix(['{', '(']) {
@@ -292,7 +295,7 @@ fn compare(operands: &[&str]) -> Option<bool> {
     })
 }
 
-/// Seconds, with sleep's own suffixes.
+/// Parses an argument of `sleep`: seconds, or a number with the suffix `s`, `m`, `h` or `d`.
 fn duration(text: &str) -> Option<Duration> {
     let end = text.find(|c: char| c.is_ascii_alphabetic()).unwrap_or(text.len());
     let (number, suffix) = text.split_at(end);

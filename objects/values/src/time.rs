@@ -1,7 +1,9 @@
-//! Points in time as Kubernetes writes them: RFC 3339, UTC, in whole seconds or microseconds.
+//! Timestamps in Kubernetes' format: RFC 3339 in UTC, in whole seconds or microseconds.
 //!
-//! Reads what Go's `time.Parse` reads and refuses what it refuses, in its words. Must not know: the
-//! clock.
+//! The parser accepts and rejects the same strings as Go's `time.Parse`, with the same error
+//! messages.
+//!
+//! Must not know: the clock.
 
 use crate::quote::quoted_bytes;
 
@@ -10,7 +12,7 @@ const SECONDS: &str = "2006-01-02T15:04:05Z07:00";
 /// The layout of `meta/v1.MicroTime`.
 const MICROS: &str = "2006-01-02T15:04:05.000000Z07:00";
 
-/// Seconds of the unix epoch at Go's zero time, the start of year 1.
+/// Go's zero time, the start of year 1, in seconds since the Unix epoch.
 const ZERO_SECONDS: i64 = -62_135_596_800;
 
 /// The reason why a text is not a time. The messages are those of Go.
@@ -39,7 +41,7 @@ pub enum TimeError {
 pub struct Time {
     /// Seconds since the unix epoch.
     pub seconds: i64,
-    /// Nanoseconds behind it, less than 10⁹.
+    /// The nanoseconds within the second, less than 10⁹.
     pub nanos: u32,
 }
 
@@ -57,7 +59,7 @@ impl Time {
         Parser { text, rest: text, layout: MICROS, micros: true }.parse()
     }
 
-    /// Whole seconds, UTC: `2026-01-02T03:04:05Z`.
+    /// Formats the time in UTC with whole seconds: `2026-01-02T03:04:05Z`.
     pub fn to_seconds_text(self) -> String {
         let Civil { year, month, day } = Civil::of_days(self.seconds.div_euclid(86_400));
         let second = self.seconds.rem_euclid(86_400);
@@ -67,7 +69,7 @@ impl Time {
         format!("{sign}{year:04}-{month:02}-{day:02}T{hour:02}:{minute:02}:{second:02}Z")
     }
 
-    /// Microseconds, UTC: `2026-01-02T03:04:05.678912Z`.
+    /// Formats the time in UTC with microseconds: `2026-01-02T03:04:05.678912Z`.
     pub fn to_micros_text(self) -> String {
         let mut text = self.to_seconds_text();
         text.pop();
@@ -85,14 +87,14 @@ impl From<jiff::Timestamp> for Time {
     }
 }
 
-/// Reads an RFC 3339 time for comparisons with the clock. jiff's calendar ends 26 hours before
-/// Go's, so a later time, such as `9999-12-31T23:59:59Z` for "never", becomes jiff's last one.
+/// Parses an RFC 3339 time for comparisons with the clock. jiff's range ends 26 hours before Go's,
+/// so a later time, such as `9999-12-31T23:59:59Z` for "never", is clamped to jiff's maximum.
 pub fn parse_saturating(text: &str) -> Option<jiff::Timestamp> {
     let Time { seconds, nanos } = Time::parse(text).ok()?;
     Some(jiff::Timestamp::new(seconds, nanos.cast_signed()).unwrap_or(jiff::Timestamp::MAX))
 }
 
-/// A time as most objects have it: whole seconds, UTC.
+/// Formats a timestamp as most objects store it: in UTC, with whole seconds.
 pub fn text(time: jiff::Timestamp) -> String {
     Time::from(time).to_seconds_text()
 }
@@ -105,7 +107,7 @@ struct Civil {
 }
 
 impl Civil {
-    /// Days since 1970-01-01, by the calendar that begins its years in March.
+    /// Returns the days since 1970-01-01. The calculation uses years that start in March.
     fn to_days(&self) -> i64 {
         let year = if self.month <= 2 { self.year - 1 } else { self.year };
         let era = year.div_euclid(400);
@@ -212,7 +214,7 @@ impl Parser<'_> {
         Err(self.out_of_range(name))
     }
 
-    /// Compat: Go takes an hour of one digit.
+    /// Parses the hour. Compat: Go accepts a single-digit hour.
     fn hour(&mut self) -> Result<i64, TimeError> {
         let count = self.rest.bytes().take(2).take_while(u8::is_ascii_digit).count();
         let number = self.digits(count.max(1), "15")?;
@@ -228,7 +230,8 @@ impl Parser<'_> {
         Ok(micros * 1000)
     }
 
-    /// Compat: Go takes a fraction that the layout does not name, of any length.
+    /// Parses optional fractional seconds. Compat: Go accepts a fraction of any length even if the
+    /// layout has none.
     fn any_digits(&mut self) -> u32 {
         let Some(fraction) = self.rest.strip_prefix(['.', ',']) else { return 0 };
         let count = fraction.bytes().take_while(u8::is_ascii_digit).count();
@@ -300,7 +303,7 @@ mod tests {
         assert_eq!(micros.to_micros_text(), "2026-01-02T01:04:05.678912Z");
     }
 
-    /// What kube-apiserver 1.37.0 answered for each.
+    /// The expected messages were recorded from kube-apiserver 1.37.0.
     #[test]
     fn what_is_no_time_is_refused_in_the_words_of_go() {
         let cannot = |text: &str, rest: &str, element: &'static str| {
@@ -332,7 +335,7 @@ mod tests {
         }
     }
 
-    /// What kube-apiserver 1.37.0 answered for each.
+    /// The expected messages were recorded from kube-apiserver 1.37.0.
     #[test]
     fn a_micro_time_has_six_digits() {
         for (text, rest, element) in [

@@ -1,8 +1,8 @@
-//! What objects ask for and use: cpu, memory, storage, numbers of things.
+//! Computes the resources that objects request and use: CPU, memory, storage and object counts.
 //!
-//! The API server holds it against limits and quotas, and a controller counts it again.
+//! The API server checks this usage against limits and quotas, and a controller recomputes it.
 //!
-//! Must not know: who asks, where objects come from.
+//! Must not know: its callers, or where objects come from.
 
 mod amounts;
 mod devices;

@@ -2,10 +2,10 @@
 
 use std::cmp::Reverse;
 
-/// What a version is ordered by: the greatest is preferred.
+/// The sort key of an API version. The greatest key is the preferred version.
 pub type Priority = (u8, u32, u32, Reverse<String>);
 
-/// The place of a version among others.
+/// Returns the key that ranks an API version among others.
 #[must_use]
 pub fn priority(version: &str) -> Priority {
     let number = |text: &str| {

@@ -1,9 +1,9 @@
-//! What Kubernetes' own parser, robfig/cron 3.0.1, answers to the same questions: zone, time and
-//! cron line, then the next time or the fault. Made at random, most of them near a change of the
-//! clocks.
+//! Compares cron schedules with recorded results of Kubernetes' parser, robfig/cron 3.0.1. Each
+//! case has a zone, a time and a schedule, followed by the next time or the error. The cases are
+//! random, and most are near a daylight saving transition.
 //!
-//! Zones whose clocks skip midnight, or change by half an hour, are not among them: on such a day
-//! that parser leaves out runs or has them on another day.
+//! Zones whose clocks skip midnight or change by half an hour are excluded: on such days the
+//! upstream parser skips runs or moves them to another day.
 
 use engram_values::{cron::Schedule, zone};
 use jiff::Timestamp;

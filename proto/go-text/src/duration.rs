@@ -1,4 +1,4 @@
-//! Elapsed time as Go's `time.Duration` reads and prints it: `1m30s`, `1.5h`, `-2ms`.
+//! Parses and formats durations like Go's `time.Duration`: `1m30s`, `1.5h`, `-2ms`.
 //!
 //! Must not know: the clock.
 
@@ -91,7 +91,8 @@ fn unit_nanos(unit: &str) -> Option<u64> {
 
 fn scaled(whole: &str, fraction: &str, scale: u64) -> Option<u64> {
     let whole: u64 = if whole.is_empty() { 0 } else { whole.parse().ok()? };
-    // Digits behind the fifteenth change less than a nanosecond of an hour.
+    // Fraction digits after the fifteenth contribute less than a nanosecond, even if the unit is
+    // hours.
     let fraction = &fraction[..fraction.len().min(15)];
     let power = 10u128.checked_pow(u32::try_from(fraction.len()).ok()?)?;
     let numerator: u128 = if fraction.is_empty() { 0 } else { fraction.parse().ok()? };
@@ -99,7 +100,8 @@ fn scaled(whole: &str, fraction: &str, scale: u64) -> Option<u64> {
     whole.checked_mul(scale)?.checked_add(part)
 }
 
-/// As Go prints it: the largest unit that is not zero first, a fraction only of seconds and less.
+/// Formats a duration like Go: the largest non-zero unit comes first, and only seconds and smaller
+/// units have a fraction.
 pub fn print(nanos: i64) -> String {
     let sign = if nanos < 0 { "-" } else { "" };
     let nanos = nanos.unsigned_abs();

@@ -1,8 +1,8 @@
-//! Texts in quotes as Go's `%q` writes them: part of error texts that clients see.
+//! Quotes strings like Go's `%q`, for error messages that clients see.
 
 use std::fmt::Write;
 
-/// A text in double quotes, with what cannot be printed escaped.
+/// Returns a string in double quotes, with unprintable characters escaped.
 pub fn quoted(text: &str) -> String {
     let mut out = String::with_capacity(text.len() + 2);
     out.push('"');
@@ -13,8 +13,8 @@ pub fn quoted(text: &str) -> String {
     out
 }
 
-/// One byte in single quotes, as `encoding/json` names the character it cannot go on with: the
-/// character with that number, whatever the byte is a part of.
+/// Returns a byte in single quotes, as `encoding/json` displays an unexpected character. The byte
+/// is treated as a code point, even if it is part of a multi-byte character.
 pub fn quoted_byte(byte: u8) -> String {
     let mut out = String::from("'");
     push_escaped(&mut out, char::from(byte), '\'');
@@ -22,8 +22,8 @@ pub fn quoted_byte(byte: u8) -> String {
     out
 }
 
-/// A text as Go's package `time` quotes it in errors: bytes that are not printable ASCII by their
-/// numbers.
+/// Quotes a string as Go's `time` package does in errors, with hex escapes for bytes that are not
+/// printable ASCII.
 pub fn quoted_bytes(text: &str) -> String {
     let mut out = String::with_capacity(text.len() + 2);
     out.push('"');
@@ -38,7 +38,7 @@ pub fn quoted_bytes(text: &str) -> String {
     out
 }
 
-/// JSON as Go's `encoding/json` writes it: what HTML gives a meaning is escaped.
+/// Escapes the characters in JSON text that are special in HTML, as Go's `encoding/json` does.
 pub fn html_safe(json: &str) -> String {
     let mut out = String::with_capacity(json.len());
     for c in json.chars() {
@@ -84,7 +84,8 @@ fn is_printable(c: char) -> bool {
     if c.is_ascii() {
         return !c.is_ascii_control();
     }
-    // The letter before it lets combining marks pass, which Go counts as printable.
+    // Prepend a letter so that `escape_debug` does not escape combining marks, which Go considers
+    // printable.
     let mut text = String::from("a");
     text.push(c);
     text.escape_debug().count() == 2 && !c.is_whitespace()

@@ -23,7 +23,7 @@ pub mod metadata;
 pub mod spliced;
 pub mod status;
 
-/// etcd's request and answer messages.
+/// etcd's request and response messages.
 ///
 /// # Source
 /// etcd 3.7, package `etcdserverpb` (API messages and `raft_internal`).
@@ -77,16 +77,16 @@ pub mod membershippb {
     include!(concat!(env!("OUT_DIR"), "/membershippb.rs"));
 }
 
-/// What the Raft log carries.
+/// The entries and commands of the Raft log.
 ///
 /// # Durability
-/// These messages are persisted and replicated: their bytes are held by golden tests.
+/// These messages are persisted and replicated, so golden tests pin their encoding.
 #[allow(missing_docs, clippy::all)]
 pub mod log {
     include!(concat!(env!("OUT_DIR"), "/engram.log.rs"));
 }
 
-/// What members say to each other.
+/// The messages that members exchange.
 #[allow(missing_docs, clippy::all)]
 pub mod peer {
     include!(concat!(env!("OUT_DIR"), "/engram.peer.rs"));

@@ -1,24 +1,25 @@
-//! How deep a transaction may nest and still be decoded wherever it travels.
+//! Limits the nesting depth of transactions, so that they can be decoded in every enclosing
+//! message.
 //!
-//! prost refuses a message that nests deeper than 100 levels. A transaction takes two levels per
-//! nesting (`TxnRequest`, `RequestOp`), and the log, the peers' envelopes and the answers each put
-//! it a few levels deeper than the client did. A transaction that decodes at the client's door but
-//! not in the log would stop every member, so the door refuses what exceeds
-//! [`TXN_NESTING_MAX`], which leaves room for every envelope.
+//! prost rejects a message that nests deeper than 100 levels. Each nested transaction takes two
+//! levels (`TxnRequest`, `RequestOp`), and log entries, peer messages and responses each add a few
+//! levels to the client's request. A transaction that the client API can decode but the log cannot
+//! would stop every member. The client API therefore rejects transactions deeper than
+//! [`TXN_NESTING_MAX`], which leaves a margin for every enclosing message.
 //!
-//! Invariant: a transaction within the limit decodes in every message of this crate that can hold
-//! it, and so does its answer (tested with the deepest one).
+//! Invariant: a transaction within the limit, and its response, decode in every message of this
+//! crate that can hold them (tested at the maximum depth).
 //!
-//! Must not know: how a transaction is checked otherwise.
+//! Must not know: how transactions are otherwise validated.
 
 use crate::etcdserverpb::{RequestOp, TxnRequest, request_op};
 
-/// The most transactions inside one another, the outermost included.
+/// The maximum nesting depth of transactions, counting the outermost.
 ///
-/// Compat: etcd bounds the depth only by its budget of operations per transaction.
+/// Compat: etcd bounds the depth only through its limit on operations per transaction.
 pub const TXN_NESTING_MAX: usize = 40;
 
-/// Whether `txn` nests no deeper than [`TXN_NESTING_MAX`].
+/// Returns whether `txn` nests no deeper than [`TXN_NESTING_MAX`].
 #[must_use]
 pub fn txn_nesting_allowed(txn: &TxnRequest) -> bool {
     nests_within(txn, TXN_NESTING_MAX)

@@ -1,14 +1,15 @@
 //! The names of the gRPC metadata that etcd clients and servers exchange.
 //!
-//! Invariant: lower case, as HTTP/2 wants them.
+//! Invariant: names are lowercase, as HTTP/2 requires.
 //!
 //! Must not know: any gRPC library.
 
-/// Asks the server to refuse the call, or to end the stream, while it knows no leader.
+/// The metadata key that makes the server reject the call, or close the stream, while it has no
+/// leader.
 pub const REQUIRE_LEADER: &str = "hasleader";
 /// The value of [`REQUIRE_LEADER`] that switches it on.
 pub const REQUIRE_LEADER_ON: &str = "true";
-/// The API version that the client speaks, such as `3.7`.
+/// The metadata key for the client's API version, such as `3.7`.
 pub const CLIENT_API_VERSION: &str = "client-api-version";
 /// The authentication token, as gRPC clients send it.
 pub const TOKEN: &str = "token";

@@ -1,4 +1,4 @@
-//! The bytes of the log's messages, field by field: a change here breaks stored logs.
+//! Pins the encoding of the Raft log's messages, field by field. Changing it breaks stored logs.
 
 use bytes::Bytes;
 use prost::Message;
@@ -89,7 +89,7 @@ fn each_command_has_its_field() {
 
 #[test]
 fn a_command_of_a_newer_release_decodes_without_a_request() {
-    // Field 63 is one of those kept for later commands; 40 has become one.
+    // Field 63 is reserved for future commands; field 40 is already in use.
     let decoded = Command::decode(&[0xfa, 0x03, 0][..]).expect("decodes");
     assert_eq!(decoded.request, None);
 }

@@ -1,4 +1,5 @@
-//! The deepest allowed transaction decodes in every envelope; a deeper one is refused by the limit.
+//! Tests that the deepest allowed transaction decodes in every enclosing message, and that a deeper
+//! transaction is rejected.
 
 use prost::Message;
 use proto::etcdserverpb::{PutRequest, RequestOp, ResponseHeader, TxnRequest, request_op};

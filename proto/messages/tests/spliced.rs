@@ -1,4 +1,5 @@
-//! The spliced types are alike on the wire with the plain ones, both ways, for any content.
+//! Tests that the spliced types and the plain types have the same wire format, in both directions
+//! and for any content.
 
 use bytes::Bytes;
 use proptest::prelude::*;
@@ -14,7 +15,8 @@ fn number() -> impl Strategy<Value = i64> {
     prop_oneof![Just(0), Just(1), Just(-1), Just(i64::MAX), Just(i64::MIN), any::<i64>()]
 }
 
-/// Lengths around the steps of a length prefix: nothing, one byte, two bytes.
+/// Generates byte strings with lengths near zero and near the points where the length prefix grows
+/// by a byte.
 fn text() -> impl Strategy<Value = Bytes> {
     let sizes = prop_oneof![0usize..4, 120usize..136, 16_380usize..16_390];
     (sizes, any::<u8>()).prop_map(|(size, byte)| Bytes::from(vec![byte; size]))
@@ -179,7 +181,8 @@ fn splice_watch(r: &plain::WatchResponse) -> spliced::WatchResponse {
     }
 }
 
-/// Same bytes, an honest length, and each decodes what the other encodes.
+/// Asserts that both types encode to the same bytes, that `encoded_len` is accurate, and that each
+/// decodes the other's encoding.
 fn assert_twins<P, S>(plain: &P, spliced: &S)
 where
     P: Message + Default + PartialEq + std::fmt::Debug,
@@ -277,7 +280,7 @@ proptest! {
     fn any_bytes_decode_spliced_iff_plain_without_a_crash(
         bytes in proptest::collection::vec(any::<u8>(), 0..24),
     ) {
-        // The spliced form does not look into the events, so it may accept more.
+        // The spliced form does not parse the events, so it may accept more inputs.
         if plain::WatchResponse::decode(&*bytes).is_ok() {
             prop_assert!(spliced::WatchResponse::decode(&*bytes).is_ok());
         }

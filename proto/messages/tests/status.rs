@@ -1,12 +1,13 @@
-//! Every row of etcd's error table: the code's number and the exact text.
+//! Tests the gRPC code and exact message of every entry in etcd's error table.
 //!
-//! The table here is written apart from the one under test, as pairs of what a client sees.
+//! The expected table is written independently of the table under test, with the values that a
+//! client sees.
 
 use std::collections::HashSet;
 
 use proto::status::EtcdError::{self, *};
 
-/// (error, gRPC's number, text after the common prefix)
+/// Each error with its numeric gRPC code and its message after the common `etcdserver: ` prefix.
 const EXPECTED: &[(EtcdError, i32, &str)] = &[
     (Canceled, 1, "request canceled"),
     (WatchCanceled, 1, "watch canceled"),

@@ -1,7 +1,7 @@
-//! Every message, field number and type that goes over a socket or into the log.
+//! Pins every message, field number and type that is sent over the network or written to the log.
 //!
-//! `golden/wire.txt` is the promise: a line that changes or vanishes breaks clients, stored logs
-//! or members of another release. New lines may be added.
+//! `golden/wire.txt` is the compatibility contract: changing or removing a line breaks clients,
+//! stored logs or members of another release. New lines may be added.
 
 use std::fmt::Write;
 

@@ -1,9 +1,9 @@
-//! How messages become the bytes of a call, and back: protobuf, in buffers as long as the message.
+//! A protobuf codec for gRPC calls that sizes its buffers to fit each message.
 //!
-//! tonic's own codec takes 8 KiB for each message, twice for a call: more than most of them need,
-//! and for a large one only the first of many steps.
+//! tonic's own codec allocates 8 KiB per message, twice per call. Most messages need less, and a
+//! large message makes the buffer grow in many steps.
 //!
-//! Must not know: which messages there are.
+//! Must not know: the message types.
 
 use std::marker::PhantomData;
 
@@ -12,12 +12,12 @@ use tonic::Status;
 use tonic::codec::{BufferSettings, Codec, EncodeBuf, Encoder};
 use tonic_prost::ProstDecoder;
 
-/// What a buffer begins with. *Units*: bytes; the head of a message and a small call fit.
+/// The initial buffer size, enough for a message header and a small call. *Units*: bytes.
 const BUFFER_BYTES: usize = 256;
-/// A stream's messages are sent together up to this. *Units*: bytes.
+/// The size up to which the messages of a stream are batched before sending. *Units*: bytes.
 const TOGETHER_BYTES: usize = 32 << 10;
 
-/// See the module's page. `T` is sent, `U` is received.
+/// A protobuf codec whose buffers are sized to fit each message. `T` is sent and `U` is received.
 #[derive(Debug, Clone, Copy)]
 pub struct FittedCodec<T, U>(PhantomData<(T, U)>);
 
@@ -46,7 +46,7 @@ where
     }
 }
 
-/// Encodes into a buffer that was made long enough first.
+/// An encoder that reserves the message's full length before encoding.
 #[derive(Debug, Clone, Copy)]
 pub struct FittedEncoder<T>(PhantomData<T>);
 

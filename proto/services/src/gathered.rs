@@ -1,11 +1,12 @@
-//! Short messages of one HTTP/2 connection that leave in one system call.
+//! Coalesces the short messages of one HTTP/2 connection into a single system call.
 //!
-//! The libraries flush after each piece of a message, though the next one, and often the next
-//! message, is ready as well. Such a piece is kept until the connection's task has its next turn:
-//! at once, but behind the tasks that are ready now.
+//! The HTTP/2 libraries flush after each piece of a message, even if the next piece, and often the
+//! next message, is ready too. Such a piece is buffered until the connection's task is polled
+//! again. The task is woken immediately, but runs after the tasks that are already ready.
 //!
-//! Invariants: bytes leave in the order in which they were written; what is kept is written at the
-//! latest in that next turn, and has at most 16 KiB.
+//! Invariants: bytes are sent in the order in which they were written; buffered bytes are written
+//! no later than that next poll, and are at most 16 KiB.
+//!
 //! Must not know: frames.
 
 use std::io;
@@ -16,29 +17,30 @@ use bytes::{Buf as _, BytesMut};
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tonic::transport::server::Connected;
 
-/// *Units*: bytes; longer pieces are worth a system call of their own.
+/// The maximum size of the write buffer. Larger pieces are worth their own system call. *Units*:
+/// bytes.
 const KEPT_BYTES_MAX: usize = 16 << 10;
-/// *Units*: bytes; a connection at rest keeps no more memory than that.
+/// The maximum buffer capacity that an idle connection keeps. *Units*: bytes.
 const IDLE_BYTES_MAX: usize = 4 << 10;
 
-/// See the module's page.
+/// A connection wrapper that coalesces small HTTP/2 writes into fewer system calls.
 #[derive(Debug)]
 pub struct GatheredWrites<I> {
     connection: I,
     kept: BytesMut,
-    /// Whether a message begins with a piece of its own: a request's headers do.
+    /// Whether each message starts with a separate write, as a request's headers do.
     begins_apart: bool,
-    /// Whether at least the end of the message is to come.
+    /// Whether the current message has more to come, at least its end.
     more_follows: bool,
 }
 
 impl<I: AsyncWrite + Unpin> GatheredWrites<I> {
-    /// Gathers the answers that a server writes to this connection.
+    /// Wraps a server's connection to coalesce the responses written to it.
     pub fn answers(connection: I) -> Self {
         Self { connection, kept: BytesMut::new(), begins_apart: false, more_follows: false }
     }
 
-    /// Gathers the requests that a client writes to this connection.
+    /// Wraps a client's connection to coalesce the requests written to it.
     pub fn requests(connection: I) -> Self {
         Self { begins_apart: true, ..Self::answers(connection) }
     }
@@ -83,7 +85,8 @@ impl<I: AsyncWrite + Unpin> AsyncWrite for GatheredWrites<I> {
         parts: &[io::IoSlice<'_>],
     ) -> Poll<io::Result<usize>> {
         let bytes = parts.iter().map(|part| part.len()).sum::<usize>();
-        // *Source*: h2 writes whole frames from its buffer, and longer data beside it.
+        // *Source*: h2 writes whole frames from its own buffer, and passes longer data as an
+        // additional slice.
         let is_data = parts.iter().filter(|part| !part.is_empty()).count() > 1;
         let begins = self.begins_apart && self.kept.is_empty();
         let waits = is_data || begins || !self.kept.is_empty();
@@ -131,11 +134,12 @@ mod tests {
 
     use super::*;
 
-    /// Remembers each call; takes a few bytes at a time.
+    /// A mock writer that records each write call and accepts a limited number of bytes per call.
     #[derive(Default)]
     struct Calls(Vec<Vec<u8>>);
 
-    /// More than the tests keep.
+    /// The maximum number of bytes that the mock accepts per write, more than the tests ever
+    /// buffer.
     const TAKEN_BYTES_MAX: usize = 20 << 10;
 
     impl AsyncWrite for Calls {
@@ -166,7 +170,7 @@ mod tests {
                 poll_fn(|context| Pin::new(&mut *connection).poll_write_vectored(context, &parts));
             written += next.await.expect("it writes");
             if written < head.len() + data.len() {
-                // The rest of a long piece, as h2 would go on with it.
+                // Write the rest of a long piece, as h2 would.
                 connection.write_all(&data[written - head.len()..]).await.expect("it writes");
                 break;
             }
@@ -184,7 +188,7 @@ mod tests {
         assert!(connection.connection.0.is_empty());
         connection.flush().await.expect("it flushes");
         assert_eq!(connection.connection.0, [b"a1endb2end"]);
-        // A frame alone does not wait.
+        // A single frame is written immediately.
         connection.write_all(b"ping").await.expect("it writes");
         assert_eq!(connection.connection.0.len(), 2);
     }

@@ -1,15 +1,15 @@
-//! The generated gRPC service traits and clients over Engram's messages.
+//! The generated gRPC service traits and clients for Engram's messages.
 //!
-//! In every package, `…_server` modules hold the trait to implement and the tonic service around
-//! it, `…_client` modules the client.
+//! In every package, the `…_server` modules hold the trait to implement and the tonic service
+//! around it, and the `…_client` modules hold the client.
 //!
-//! Invariant: servers answer Range, RangeStream, Put, DeleteRange, Txn and Watch with the types of
-//! [`proto::spliced`], clients get the plain types of the message packages; both are alike on the
-//! wire. The messages themselves live in the crate `proto`.
+//! Invariant: servers respond to Range, RangeStream, Put, DeleteRange, Txn and Watch with the types
+//! of [`proto::spliced`], while clients get the plain message types; both have the same wire
+//! format. The messages themselves are in the crate `proto`.
 //!
 //! # Limits
-//! tonic's defaults hold until they are set on a service or client: 4 MiB for a decoded message,
-//! no limit for an encoded one.
+//! tonic's defaults apply unless a service or client overrides them: 4 MiB for a decoded message,
+//! no limit for an encoded message.
 //!
 //! Must not know: what any call does.
 
@@ -19,7 +19,7 @@ pub mod gathered;
 /// The descriptors of etcd's services with everything they refer to: a `FileDescriptorSet`.
 pub const DESCRIPTORS: &[u8] = include_bytes!(concat!(env!("OUT_DIR"), "/descriptors.bin"));
 
-/// Puts the client and the server generation of one package side by side.
+/// Includes the generated client and server code of one package in the same module.
 macro_rules! package {
     ($file:literal) => {
         include!(concat!(env!("OUT_DIR"), "/clients/", $file));

@@ -1,5 +1,5 @@
-//! A server that answers in spliced types and a client that reads plain ones understand each
-//! other, through the generated code, without a network in between.
+//! Tests that a client using the plain types understands a server that responds with spliced types,
+//! through the generated code and without a network.
 
 use std::pin::Pin;
 
@@ -38,7 +38,7 @@ fn encoded(key: &'static str) -> spliced::EncodedKeyValue {
     spliced::EncodedKeyValue::encode(&kv(key))
 }
 
-/// Answers every call with the same fixed content.
+/// A service that returns the same fixed response to every call.
 struct FixedService;
 
 #[tonic::async_trait]

@@ -1,31 +1,32 @@
-//! What is logged of a finished compaction, in etcd's words and order: operators graph it.
+//! Logs a finished compaction with etcd's message and field order, because operators build graphs
+//! from that line.
 
 use std::time::Duration;
 
 use store::{Reader, Revision};
 use tokio::time::Instant;
 
-/// The figures of a running compaction, for its log line.
+/// The statistics of a running compaction, for its log line.
 #[derive(Debug, Default)]
 pub(crate) struct CompactionLine {
-    /// When its first step began, by the runtime's clock.
+    /// The start time of the compaction's first step, by the runtime's clock.
     began: Option<Instant>,
     rows: usize,
 }
 
 impl CompactionLine {
-    /// A step that began then removed so many rows.
+    /// Records a compaction step that started at `began` and removed `rows` rows.
     pub(crate) fn step(&mut self, began: Instant, rows: usize) {
         self.began.get_or_insert(began);
         self.rows += rows;
     }
 
-    /// Logs the line, and begins again.
+    /// Logs the finished compaction and resets the statistics.
     pub(crate) fn finish(&mut self, revision: Revision, reader: &Reader) {
         let Self { began, rows } = std::mem::take(self);
         let took = began.map_or(Duration::ZERO, |began| began.elapsed());
         let sizes = reader.sizes();
-        // A compaction that a restart goes on with was not hashed before.
+        // A compaction that resumes after a restart has no remembered hash.
         let hash = reader.remembered_hash(revision).map_or(0, |hash| hash.hash);
         tracing::info!(
             "compact-revision" = revision.0,
@@ -41,7 +42,7 @@ impl CompactionLine {
     }
 }
 
-/// Bytes in thousands: `20 kB`, `2.1 GB`.
+/// Formats a byte count with decimal units, such as `20 kB` or `2.1 GB`.
 fn readable(bytes: u64) -> String {
     let (mut size, mut unit) = (bytes as f64, 0);
     const UNITS: [&str; 6] = ["B", "kB", "MB", "GB", "TB", "PB"];

@@ -1,10 +1,13 @@
-//! Compares state digests between members: equal position, equal digest, always.
+//! Compares state digests between members. At the same log position, the digests must always be
+//! equal.
 //!
-//! Each member adds its newest position and digest to the messages it sends anyway. The receiver
-//! looks up its own digest for that position, or keeps the report until it has applied that far.
+//! Each member adds its latest position and digest to the messages that it sends anyway. The
+//! receiver looks up its own digest for that position, or keeps the report until it has applied
+//! that far.
 //!
-//! Invariants: only digests of the same log id are compared, and a mismatch is never forgotten;
+//! Invariants: only digests of the same log ID are compared, and a mismatch is never forgotten;
 //! only a majority can identify the corrupt member.
+//!
 //! Must not know: what the digest covers.
 
 use std::collections::{HashMap, VecDeque};
@@ -17,7 +20,7 @@ use store::{Digest, LogId, MemberId};
 
 use crate::limits;
 
-/// The digests of this member's newest entries, and those that peers reported.
+/// The digests of this member's latest entries, and the digests that peers reported.
 #[derive(Default)]
 pub(crate) struct Digests {
     kept: Mutex<DigestHistory>,
@@ -26,36 +29,38 @@ pub(crate) struct Digests {
 
 #[derive(Default)]
 struct DigestHistory {
-    /// In order of their positions, without gaps except after an install.
+    /// This member's digests in log order, without gaps except after a snapshot install.
     own: VecDeque<(LogId, Digest)>,
-    /// What a peer said about a position this member has not applied.
+    /// Each peer's reported digest for a position that this member has not applied yet.
     ahead: HashMap<u64, (LogId, Digest)>,
-    /// How the newest comparison with a peer came out.
+    /// The result of the latest comparison with each peer.
     compared: HashMap<u64, DigestComparison>,
 }
 
-/// One comparison with a peer.
+/// The result of comparing this member's digest with a peer's.
 #[derive(Clone, Copy)]
 struct DigestComparison {
     at: LogId,
     theirs: Digest,
-    /// Where the peer's state was first found to differ, if it differs now.
+    /// The position at which the peer's state was first found to differ, if it still differs.
     differs_since: Option<LogId>,
 }
 
-/// Whose state is corrupt.
+/// The verdict on which members have corrupt state.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Corruption {
-    /// No member's state is known to differ, or it is not known yet whose is right.
+    /// No state is known to differ, or there is not yet enough information to identify the correct
+    /// state.
     None,
-    /// The states of these differ from that of most members.
+    /// The state of these members differs from that of the majority.
     Of(Vec<MemberId>),
     /// States differ, all members have reported, and no state has a majority.
     Undecided,
 }
 
 impl Digests {
-    /// Notes the digest after applying `log_id`, and compares it with what peers said about it.
+    /// Records the digest after applying `log_id`, and compares it with pending peer reports for
+    /// that position.
     pub(crate) fn applied(&self, log_id: LogId, digest: Digest) {
         let mut kept = self.kept.lock();
         kept.own.push_back((log_id, digest));
@@ -80,7 +85,7 @@ impl Digests {
         }
     }
 
-    /// Forgets everything: the state was replaced.
+    /// Resets the digest history after a snapshot has replaced the state.
     pub(crate) fn installed(&self, log_id: LogId, digest: Digest) {
         let mut kept = self.kept.lock();
         kept.own.clear();
@@ -88,7 +93,7 @@ impl Digests {
         kept.own.push_back((log_id, digest));
     }
 
-    /// The corrupt members, as decided by a majority of `members`; `own` is this member.
+    /// Returns the corrupt members, as decided by a majority of `members`. `own` is this member.
     pub(crate) fn corruption(&self, own: MemberId, members: &[MemberId]) -> Corruption {
         let kept = self.kept.lock();
         let peers = members.iter().filter(|member| **member != own);
@@ -123,7 +128,7 @@ impl Digests {
         if everybody && one_position { Corruption::Undecided } else { Corruption::None }
     }
 
-    /// This member's newest position and digest, to be sent along.
+    /// Returns this member's latest position and digest, for inclusion in peer messages.
     pub(crate) fn newest(&self) -> Option<peer::AppliedDigest> {
         let (log_id, digest) = *self.kept.lock().own.back()?;
         Some(peer::AppliedDigest {
@@ -132,7 +137,8 @@ impl Digests {
         })
     }
 
-    /// Compares what `member` said, now or when this member has applied as far.
+    /// Compares a digest reported by `member`, either immediately or once this member has applied
+    /// that position.
     pub(crate) fn heard(&self, member: MemberId, word: &peer::AppliedDigest) {
         let Some(log_id) = &word.log_id else { return };
         let Ok(bytes) = <[u8; 8]>::try_from(&word.digest[..]) else { return };
@@ -154,7 +160,7 @@ impl Digests {
         }
     }
 
-    /// How often a peer's state was found to differ from this member's.
+    /// Returns how often a peer's state was found to differ from this member's.
     pub(crate) fn mismatches(&self) -> u64 {
         self.mismatches.load(Ordering::Relaxed)
     }
@@ -222,16 +228,16 @@ mod tests {
         assert_eq!(digests.corruption(own, &three), Corruption::None);
         digests.heard(third, &word(4, 4));
         digests.heard(second, &word(5, 55));
-        // The third one agreed before: it may be with either.
+        // The third member's match predates the divergence, so it could agree with either side.
         assert_eq!(digests.corruption(own, &three), Corruption::None);
         assert_eq!(digests.corruption(own, &[own, second]), Corruption::Undecided);
         digests.heard(third, &word(6, 6));
         assert_eq!(digests.corruption(own, &three), Corruption::Of(vec![second]));
-        // Removed members do not count, and a healed one is forgiven.
+        // Removed members do not count, and a member whose digest matches again is not reported.
         assert_eq!(digests.corruption(own, &[own, third]), Corruption::None);
         digests.heard(second, &word(7, 7));
         assert_eq!(digests.corruption(own, &three), Corruption::None);
-        // Both others differ: this one is corrupt if they are alike.
+        // Both peers differ from this member, which is corrupt if they agree with each other.
         digests.heard(second, &word(8, 88));
         digests.heard(third, &word(8, 77));
         assert_eq!(digests.corruption(own, &three), Corruption::Undecided);

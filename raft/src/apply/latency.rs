@@ -1,18 +1,22 @@
-//! How long rounds of applying took, as plain numbers.
+//! Latency histograms of apply rounds, as plain counters.
 //!
 //! Must not know: what is applied, clocks.
 
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
-/// Buckets that end at 1 ms doubling 13 times; one more holds the rest.
+/// The number of coarse buckets. The upper bounds start at 1 ms and double 13 times; the last
+/// bucket is unbounded.
 pub(crate) const COARSE_BUCKETS: usize = 15;
-/// Buckets that end at 0.1 ms doubling 19 times; one more holds the rest.
+/// The number of fine buckets. The upper bounds start at 0.1 ms and double 19 times; the last
+/// bucket is unbounded.
 pub(crate) const FINE_BUCKETS: usize = 21;
-/// A round that takes longer is slow. *Source*: etcd's `--warning-apply-duration`.
+/// The duration above which an apply round counts as slow. *Source*: etcd's
+/// `--warning-apply-duration`.
 const SLOW: Duration = Duration::from_millis(100);
 
-/// Rounds of applying since the start: entries that one hand-over brought.
+/// The latencies of all apply rounds since startup. A round applies the entries that were handed to
+/// the apply task together.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct ApplyTimes {
     /// Rounds per coarse bucket, not cumulative.
@@ -25,7 +29,7 @@ pub struct ApplyTimes {
     pub total_ns: u64,
 }
 
-/// Filled by the thread that applies.
+/// The latency counters that the apply thread updates.
 #[derive(Debug, Default)]
 pub(crate) struct ApplyLatency {
     coarse: [AtomicU64; COARSE_BUCKETS],
@@ -35,7 +39,7 @@ pub(crate) struct ApplyLatency {
 }
 
 impl ApplyLatency {
-    /// One round ended.
+    /// Records the duration of one apply round.
     pub(crate) fn note(&self, took: Duration) {
         self.coarse[bucket(took, 1_000, COARSE_BUCKETS)].fetch_add(1, Ordering::Relaxed);
         self.fine[bucket(took, 100, FINE_BUCKETS)].fetch_add(1, Ordering::Relaxed);
@@ -44,7 +48,7 @@ impl ApplyLatency {
         self.total_ns.fetch_add(nanoseconds, Ordering::Relaxed);
     }
 
-    /// All rounds so far.
+    /// Returns a snapshot of the latencies of all rounds so far.
     pub(crate) fn times(&self) -> ApplyTimes {
         let load = |count: &AtomicU64| count.load(Ordering::Relaxed);
         ApplyTimes {
@@ -56,7 +60,8 @@ impl ApplyLatency {
     }
 }
 
-/// The bucket of a duration when the first ends at `first_us` and each next at its double.
+/// Returns the bucket index of a duration, for upper bounds that start at `first_us` microseconds
+/// and double with each bucket.
 fn bucket(took: Duration, first_us: u64, buckets: usize) -> usize {
     let ends = |at: usize| Duration::from_micros(first_us << at);
     (0..buckets - 1).find(|at| took <= ends(*at)).unwrap_or(buckets - 1)

@@ -1,11 +1,12 @@
-//! The store as openraft's state machine.
+//! Adapts the store to openraft's state machine interface.
 //!
-//! openraft's "snapshot" is, here, the flushed state: building one flushes and notes how far that
-//! reaches, which is what the log may be cut to. The files are only made when a follower needs
-//! them, so that position and membership are read from the finished checkpoint.
+//! Here an openraft "snapshot" is the flushed state: building a snapshot flushes the store and
+//! records the flushed position, up to which the log may be purged. Snapshot files are created only
+//! when a follower needs them, so their position and membership are read from the finished
+//! checkpoint.
 //!
 //! Invariants: the position reported for a snapshot is durable; a storage error stops the member.
-//! Must not know: what entries say, how snapshots travel.
+//! Must not know: the contents of entries, or how snapshots are transferred.
 
 use std::io;
 use std::sync::Arc;
@@ -24,15 +25,16 @@ use crate::snapshot::state_copies::StateCopies;
 use crate::types::membership::decode_membership;
 use crate::types::{Payload, RaftLogId, SnapshotMeta, StoredMembership, TypeConfig, from_store};
 
-/// What travels as a snapshot.
+/// The data of a snapshot that is sent or received.
 pub(crate) enum SnapshotData {
-    /// The state of this member, to be sent: the checkpoint is made when the sending begins.
+    /// This member's state, to be sent to a follower. The checkpoint is created when the transfer
+    /// starts.
     Local(StateCopies),
     /// A received checkpoint, to be installed.
     Received(BackgroundDrop<Box<dyn CheckpointSink>>, Vec<CheckpointFile>),
 }
 
-/// The state machine.
+/// The Raft state machine that openraft applies committed entries to.
 pub(crate) struct Machine {
     apply: ApplyTask,
     flusher: Flusher,
@@ -40,7 +42,7 @@ pub(crate) struct Machine {
     counters: Arc<ApplyCounters>,
 }
 
-/// Flushes the current generation.
+/// Flushes the storage engine that is currently in use. Installing a snapshot replaces that engine.
 #[derive(Clone)]
 pub(crate) struct Flusher {
     apply: ApplyTask,
@@ -53,7 +55,8 @@ impl Flusher {
         Self { apply, engine: Arc::new(RwLock::new(engine)), blocking }
     }
 
-    /// Makes the applied state durable and says how far that reaches at least.
+    /// Makes the applied state durable and returns a log position up to which the state is
+    /// guaranteed to be durable.
     pub(crate) async fn flush(&self) -> io::Result<SnapshotMeta> {
         let engine = Arc::clone(&self.engine.read());
         let flushed = self.blocking.run(move || engine.flush()).await?;
@@ -89,7 +92,7 @@ impl Machine {
     }
 }
 
-/// Applied position and membership, in openraft's words.
+/// Returns the applied log position and the membership as openraft types.
 pub(crate) async fn applied_state(
     apply: &ApplyTask,
 ) -> io::Result<(Option<RaftLogId>, StoredMembership)> {
@@ -181,7 +184,7 @@ impl RaftStateMachine<TypeConfig> for Machine {
     }
 }
 
-/// Flushes, and reports how far that reaches.
+/// The snapshot builder for openraft. It flushes the store and reports the durable log position.
 pub(crate) struct Builder {
     flusher: Flusher,
     copies: StateCopies,

@@ -1,8 +1,11 @@
-//! Applies committed entries to the store: one after the other, each exactly once.
+//! Applies committed entries to the store, in order and exactly once each.
 //!
-//! Order: commit, store, publisher, then the replies. The publisher's owner asserts it.
-//! Invariants: one owner of the store; the applied position rises by one entry at a time or jumps
-//! by an install; nothing is answered that the publisher has not heard.
+//! Order: commit, store, publisher, then the replies. The publisher's owner asserts this order.
+//!
+//! Invariants: the store has one owner; the applied position advances by one entry at a time, or
+//! jumps when a snapshot is installed; no proposer gets a response before the publisher has seen
+//! the change.
+//!
 //! Must not know: how entries are committed or stored.
 
 mod compaction_line;
@@ -27,10 +30,11 @@ use digest::Digests;
 use latency::ApplyLatency;
 use waiters::Waiters;
 
-/// An entry to apply, and openraft's wish to hear when it is done.
+/// An entry to apply, and the optional responder that notifies openraft when the entry has been
+/// applied.
 pub(crate) type ToApply = (Entry, Option<openraft::storage::ApplyResponder<TypeConfig>>);
 
-/// What is known outside about the applying.
+/// Statistics about applying entries, shared with other tasks.
 #[derive(Default)]
 pub(crate) struct ApplyCounters {
     /// Bytes of batches applied since the start.
@@ -39,7 +43,7 @@ pub(crate) struct ApplyCounters {
     pub(crate) entries: AtomicU64,
     /// Commands applied since the start.
     pub(crate) commands: AtomicU64,
-    /// How long rounds of applying took.
+    /// The latency histogram of apply rounds.
     pub(crate) latency: ApplyLatency,
     /// When the entries that are being applied were handed to the apply task.
     pub(crate) waiting_since: parking_lot::Mutex<Option<tokio::time::Instant>>,
@@ -52,7 +56,7 @@ pub(crate) struct Applier {
     publisher: Arc<dyn Publisher>,
     digests: Arc<Digests>,
     counters: Arc<ApplyCounters>,
-    /// Index of the newest applied entry; what local waits look at.
+    /// The position of the last applied entry. Local waiters watch this channel.
     applied: watch::Sender<Option<LogId>>,
     /// Whether physical compaction has work left.
     compacting: bool,
@@ -77,29 +81,30 @@ impl Applier {
         Self { store, waiters, publisher, digests, counters, applied, compacting, compaction_line }
     }
 
-    /// The newest applied position, as it rises.
+    /// Returns a receiver that follows the last applied position.
     pub(crate) fn watch_applied(&self) -> watch::Receiver<Option<LogId>> {
         self.applied.subscribe()
     }
 
-    /// Position, membership and digest of the state.
+    /// Returns the position, membership and digest of the applied state.
     pub(crate) fn state(&self) -> AppliedState {
         self.store.applied()
     }
 
-    /// A round of applying took this long.
+    /// Records the duration of an apply round.
     pub(crate) fn took(&self, time: std::time::Duration) {
         self.counters.latency.note(time);
     }
 
-    /// The newest position a crash would leave.
+    /// Returns the last applied position that would survive a crash.
     pub(crate) fn durable(&self) -> Result<Option<LogId>, StorageError> {
         self.store.durable_applied()
     }
 
-    /// Applies entries in order and answers their proposers.
+    /// Applies entries in order and responds to their proposers.
     ///
-    /// *Errors*: the member must stop; entries before the failed one were applied and answered.
+    /// *Errors*: the member must stop. The entries before the failed entry were applied, and their
+    /// proposers got responses.
     pub(crate) fn apply(&mut self, entries: Vec<ToApply>) -> Result<(), StorageError> {
         for (entry, responder) in entries {
             self.apply_entry(&entry)?;
@@ -145,7 +150,7 @@ impl Applier {
         Ok(())
     }
 
-    /// The members that the next membership removes.
+    /// Returns the members that the membership `next` removes.
     fn left(&self, next: &Membership) -> Vec<MemberId> {
         let applied = self.store.applied().membership;
         let applied = applied.and_then(|stored| decode_membership(&stored.bytes));
@@ -173,7 +178,7 @@ impl Applier {
         Ok(())
     }
 
-    /// Replaces the whole state.
+    /// Replaces the whole state with a snapshot's engine.
     pub(crate) fn install(
         &mut self,
         engine: Arc<dyn store::engine::Engine>,
@@ -190,7 +195,7 @@ impl Applier {
         Ok(state)
     }
 
-    /// One bounded step of physical compaction. Returns whether more is left.
+    /// Runs one bounded step of physical compaction. Returns whether work remains.
     pub(crate) fn compact_step(&mut self) -> Result<bool, StorageError> {
         if self.compacting {
             let began = tokio::time::Instant::now();

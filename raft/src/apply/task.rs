@@ -1,10 +1,11 @@
-//! Where applying happens: on a thread of its own, or in place.
+//! Runs the applier, either on a dedicated thread or inline.
 //!
-//! The thread keeps index and engine work away from the runtime that beats hearts, and compacts
-//! while there is nothing to apply. In simulation there is no thread: the caller does the work.
+//! The thread keeps index and engine work off the runtime that sends Raft heartbeats, and compacts
+//! while there is nothing to apply. In simulation there is no thread, and the caller does the work.
 //!
-//! Invariants: jobs run one at a time, in the order they were given; after a compaction that failed
-//! no job runs, and the next caller gets the error.
+//! Invariants: jobs run one at a time, in submission order; after a failed compaction no job runs,
+//! and the next caller gets the error.
+//!
 //! Must not know: what a job changes.
 
 use std::io;
@@ -22,9 +23,9 @@ use super::{Applier, ToApply};
 /// A handle to the applier. Clones share it.
 #[derive(Clone)]
 pub(crate) enum ApplyTask {
-    /// A thread of its own, and whether compacting failed there.
+    /// The applier runs on a dedicated thread. The flag is set if compaction failed there.
     Thread(mpsc::Sender<Job>, Arc<AtomicBool>),
-    /// The caller.
+    /// The applier runs inline in the caller.
     Inline(Arc<Mutex<Applier>>),
 }
 
@@ -37,7 +38,7 @@ pub(crate) enum Job {
 }
 
 impl ApplyTask {
-    /// Starts the thread.
+    /// Starts the apply thread.
     pub(crate) fn spawn(applier: Applier) -> io::Result<Self> {
         let (sender, jobs) = mpsc::channel();
         let failed = Arc::new(AtomicBool::new(false));
@@ -48,7 +49,7 @@ impl ApplyTask {
         Ok(Self::Thread(sender, failed))
     }
 
-    /// Works in place.
+    /// Creates a handle that applies entries inline, without a thread.
     pub(crate) fn inline(applier: Applier) -> Self {
         Self::Inline(Arc::new(Mutex::new(applier)))
     }
@@ -62,7 +63,7 @@ impl ApplyTask {
         .map_err(fatal)
     }
 
-    /// Replaces the whole state.
+    /// Replaces the whole state with a snapshot's engine.
     pub(crate) async fn install(&self, engine: Arc<dyn Engine>) -> io::Result<AppliedState> {
         match self {
             Self::Thread(jobs, _) => ask(jobs, |done| Job::Install(engine, done)).await?,
@@ -71,7 +72,7 @@ impl ApplyTask {
         .map_err(fatal)
     }
 
-    /// Position, membership and digest of the state.
+    /// Returns the position, membership and digest of the applied state.
     pub(crate) async fn state(&self) -> io::Result<AppliedState> {
         match self {
             Self::Thread(jobs, _) => ask(jobs, Job::State).await,
@@ -79,7 +80,7 @@ impl ApplyTask {
         }
     }
 
-    /// The newest position a crash would leave.
+    /// Returns the last applied position that would survive a crash.
     pub(crate) async fn durable(&self) -> io::Result<Option<LogId>> {
         match self {
             Self::Thread(jobs, _) => ask(jobs, Job::Durable).await?,
@@ -88,9 +89,10 @@ impl ApplyTask {
         .map_err(fatal)
     }
 
-    /// A step of compaction for the one without a thread; the thread is only asked how it went.
+    /// Runs one compaction step in inline mode. With a thread, only checks whether the thread's
+    /// compaction has failed.
     ///
-    /// *Errors*: compacting failed; the next job gets the error.
+    /// *Errors*: compaction failed; the next job gets the underlying error.
     pub(crate) fn compact_step(&self) -> io::Result<()> {
         match self {
             Self::Thread(_, failed) if failed.load(Ordering::Acquire) => {
@@ -101,7 +103,7 @@ impl ApplyTask {
         }
     }
 
-    /// Ends the thread after the jobs before; the store is closed on return.
+    /// Stops the thread after the jobs that are already queued. The store is closed on return.
     pub(crate) async fn stop(&self) {
         if let Self::Thread(jobs, _) = self {
             drop(ask(jobs, Job::Stop).await);

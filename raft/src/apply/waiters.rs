@@ -1,16 +1,16 @@
-//! The table of waiting proposals, shared by proposers and the apply task.
+//! The table of pending proposals, shared by proposers and the apply task.
 //!
-//! A command is answered where it was proposed: its member finds the request id in the batch it
-//! applies, and only then has the answer's rows built. The leader that took a forwarded command in
-//! merely learns the position.
+//! A command's response is built on the member that proposed it: that member finds the request ID
+//! in the batch it applies, and only then builds the response's key-value pairs. A leader that
+//! accepted a forwarded command only learns its log position.
 //!
-//! A command is bound to the term it was handed over in: no entry of another term carries it. Terms
-//! never fall along the log. So once an entry of a later term is applied, a command that has not
-//! appeared never will, and may be proposed again.
+//! A command is bound to the term in which it was submitted, and no entry of another term carries
+//! it. Terms never decrease along the log. So once an entry of a later term is applied, a command
+//! that has not appeared never will, and may be proposed again.
 //!
-//! Invariants: an id is answered at most once, and forgotten when its waiter goes away; a command
-//! is never reported as lost if entries that this member did not see were applied meanwhile.
-//! Must not know: openraft, how a command reached the log.
+//! Invariants: a request ID gets at most one response, and is removed when its waiter is dropped; a
+//! command is never reported as lost if a snapshot may have covered it. Must not know: openraft,
+//! how a command reached the log.
 
 use std::collections::HashMap;
 use std::hash::{BuildHasherDefault, Hasher};
@@ -25,27 +25,28 @@ use tokio::sync::oneshot;
 use crate::errors::ProposeError;
 use crate::runtime::deliveries::Deliveries;
 
-/// The answer to a command proposed on this member.
+/// The result of a command proposed on this member.
 pub(crate) type ProposalAnswer = Result<Outcome, ProposeError>;
 
-/// The word on a command that a peer forwarded to this member: where it was applied.
+/// The result of a command that a peer forwarded to this member: the log ID at which it was
+/// applied.
 pub(crate) type Receipt = Result<LogId, ProposeError>;
 
 struct Waiter {
-    /// The term of the only entries that may carry the command; `None` once entries of it may have
-    /// been applied unseen.
+    /// The only term whose entries may carry the command. `None` once a snapshot has been installed
+    /// that may contain the command.
     term: Option<u64>,
     teller: ReplySender,
 }
 
 enum ReplySender {
-    /// With the runtime on which the proposer waits, where it waits on one.
+    /// The reply channel of a local proposer, with the runtime that the proposer waits on, if any.
     Here(Option<Handle>, oneshot::Sender<ProposalAnswer>),
     Forwarded(oneshot::Sender<Receipt>),
 }
 
 impl ReplySender {
-    /// There will be no answer.
+    /// Sends `error` to the waiter instead of a result.
     fn fail(self, error: ProposeError) {
         match self {
             Self::Here(_, sender) => drop(sender.send(Err(error))),
@@ -54,7 +55,7 @@ impl ReplySender {
     }
 }
 
-/// Request ids are unique already; hashing them again buys nothing.
+/// A cheap hasher for request IDs, which are already unique and need no strong hash.
 #[derive(Default)]
 struct IdHasher(u64);
 
@@ -70,7 +71,7 @@ impl Hasher for IdHasher {
     }
 
     fn write_u64(&mut self, id: u64) {
-        // The map takes the top bits for its tags: spread the counter over all of them.
+        // The hash map uses the top bits as tags, so spread the counter across all bits.
         self.0 = id.wrapping_mul(0x9e37_79b9_7f4a_7c15);
     }
 }
@@ -82,13 +83,13 @@ struct Table {
     applied_term: u64,
 }
 
-/// The table. Clones share it.
+/// The table of pending proposals, by request ID. Clones share the table.
 #[derive(Clone, Default)]
 pub(crate) struct Waiters {
     table: Arc<Mutex<Table>>,
 }
 
-/// A registered wait; dropping it forgets the id.
+/// A registered waiter. Dropping it removes the request ID from the table.
 pub(crate) struct WaitGuard<T> {
     id: u64,
     waiters: Waiters,
@@ -102,14 +103,16 @@ impl<T> Drop for WaitGuard<T> {
 }
 
 impl Waiters {
-    /// Waits for the answer to a command proposed on this member, to be written in `term` only.
+    /// Registers a waiter for the result of a command proposed on this member. The command may only
+    /// be written in `term`.
     pub(crate) fn wait_here(&self, id: u64, term: u64) -> WaitGuard<ProposalAnswer> {
         let (sender, receiver) = oneshot::channel();
         self.wait(id, term, ReplySender::Here(Handle::try_current().ok(), sender));
         WaitGuard { id, waiters: self.clone(), receiver }
     }
 
-    /// Waits until a command that a peer forwarded, to be written in `term` only, is applied.
+    /// Registers a waiter for a command forwarded by a peer, which completes when the command is
+    /// applied. The command may only be written in `term`.
     pub(crate) fn wait_forwarded(&self, id: u64, term: u64) -> WaitGuard<Receipt> {
         let (sender, receiver) = oneshot::channel();
         self.wait(id, term, ReplySender::Forwarded(sender));
@@ -146,8 +149,8 @@ impl Waiters {
         }
     }
 
-    /// A snapshot whose newest entry has `term` replaced the state. It may or may not contain the
-    /// waiting commands.
+    /// Records that a snapshot whose last entry has `term` replaced the state. The snapshot may or
+    /// may not contain the pending commands.
     pub(crate) fn replaced(&self, term: u64) {
         let mut table = self.table.lock();
         table.applied_term = term;
@@ -185,12 +188,12 @@ pub(crate) struct BatchWaiters {
 }
 
 impl BatchWaiters {
-    /// Whether answers with rows must be built.
+    /// Returns whether a local proposer is waiting, so that full responses must be built.
     pub(crate) fn wants_answers(&self) -> bool {
         !self.here.is_empty()
     }
 
-    /// Answers everyone. `outcomes` has one entry for each command of the batch.
+    /// Sends the results to all waiters. `outcomes` has one entry for each command of the batch.
     pub(crate) fn answer(self, log_id: LogId, outcomes: Vec<Outcome>) {
         for sender in self.forwarded {
             let _gave_up = sender.send(Ok(log_id));

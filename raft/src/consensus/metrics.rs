@@ -1,6 +1,6 @@
-//! What this room reports about itself, in plain numbers.
+//! The metrics that the Raft crate exposes, as plain numbers.
 //!
-//! Must not know: names of metrics, who scrapes them.
+//! Must not know: metric names, or who scrapes them.
 
 use std::collections::BTreeMap;
 use std::sync::atomic::Ordering;
@@ -13,7 +13,7 @@ use super::Consensus;
 use crate::types::to_store;
 use openraft::async_runtime::WatchReceiver as _;
 
-/// One look at a member's consensus. Positions count from 1; 0 means "none".
+/// A point-in-time view of a member's Raft state. Log indexes count from 1; 0 means "none".
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct RaftMetrics {
     /// The newest term this member knows.
@@ -26,30 +26,32 @@ pub struct RaftMetrics {
     pub applied_index: u64,
     /// Index up to which the state is flushed.
     pub flushed_index: u64,
-    /// Index up to which the log is cut.
+    /// The index up to which the log has been purged.
     pub cut_index: u64,
-    /// Commands queued, not committed or not applied on this member.
+    /// The number of commands on this member that are queued, uncommitted or not yet applied.
     pub pending_commands: u64,
-    /// Bytes of those commands.
+    /// The total size of the pending commands, in bytes.
     pub pending_bytes: u64,
-    /// Entries applied since the start.
+    /// The number of log entries applied since this member started.
     pub applied_entries: u64,
-    /// Commands applied since the start.
+    /// The number of commands applied since this member started.
     pub applied_commands: u64,
-    /// Bytes of batches applied since the start.
+    /// The total size in bytes of the command batches applied since this member started.
     pub applied_bytes: u64,
-    /// How often a peer's state was found to differ at the same position. Not zero: corrupt data.
+    /// The number of times a peer's state digest differed from this member's at the same log
+    /// position. A non-zero value indicates corrupt data.
     pub digest_mismatches: u64,
-    /// Syncs of the log by how long they took: below 1 ms doubling 13 times, and the rest.
+    /// A histogram of log sync durations. The bucket bounds start at 1 ms and double 13 times; the
+    /// last bucket holds all slower syncs.
     pub sync_counts: [u64; crate::log::SYNC_BUCKETS],
-    /// Time all these syncs took together, in nanoseconds.
+    /// The total duration of all log syncs, in nanoseconds.
     pub sync_total_ns: u64,
-    /// How long rounds of applying took; empty where the caller applies in place.
+    /// The durations of apply rounds. Empty if entries are applied inline by the caller.
     pub apply: crate::apply::latency::ApplyTimes,
-    /// On a leader: index up to which each other member has the log.
+    /// The highest log index replicated to each other member. Only set on the leader.
     pub replicated_index: BTreeMap<MemberId, u64>,
-    /// Whether the consensus core runs. It does not after a storage error, and the process must
-    /// end.
+    /// Whether the Raft core is running. It stops after a storage error, and the process must then
+    /// exit.
     pub is_running: bool,
 }
 
@@ -70,7 +72,7 @@ impl Consensus {
         DiskWaits { log_sync: age(self.core.log.unsynced_since()), apply: age(apply) }
     }
 
-    /// What this member's consensus reports now.
+    /// Returns this member's current Raft metrics.
     pub fn metrics(&self) -> RaftMetrics {
         let core = &self.core;
         let metrics = core.metrics.borrow_watched();
@@ -101,8 +103,8 @@ impl Consensus {
         }
     }
 
-    /// Why the consensus core ended by itself: the file and the cause, in one line; none while it
-    /// runs, or when it was asked to end.
+    /// Returns the reason why the Raft core failed, as one line with the file and the cause.
+    /// Returns `None` while the core is running or after a requested shutdown.
     pub fn failure(&self) -> Option<String> {
         if let Some(fault) = self.core.fault.get() {
             return Some(fault.clone());
@@ -124,7 +126,8 @@ impl Consensus {
     }
 }
 
-/// The library puts before an error what it was doing, and the error's Rust type.
+/// Strips the prefix that openraft adds to an error message: the operation and the error's Rust
+/// type.
 fn cause(text: &str) -> &str {
     text.rsplit_once("std::io::error::Error: ").map_or(text, |(_, cause)| cause)
 }

@@ -1,8 +1,9 @@
-//! The handle on one member's consensus: propose, read, lead, leave.
+//! The handle to one member's Raft node, for proposals, linearizable reads and leadership queries.
 //!
-//! Invariants: what is returned from [`Consensus::propose`] is applied on this member; an error
-//! says whether the command may still take effect; every wait ends by a deadline.
-//! Must not know: what commands mean, who asks.
+//! Invariants: a result returned by [`Consensus::propose`] has been applied on this member; an
+//! error indicates whether the command may still take effect; every wait has a deadline.
+//!
+//! Must not know: the meaning of commands, or its callers.
 
 pub(crate) mod election;
 pub(crate) mod membership;
@@ -46,26 +47,27 @@ use openraft::async_runtime::WatchReceiver as _;
 use peer_handler::Handler;
 use read_index::ReadIndex;
 
-/// A member of the cluster, as its own process sees it. Clones share the member.
+/// The handle to the local member's Raft node. Clones share the node.
 #[derive(Clone)]
 pub struct Consensus {
     pub(crate) core: Arc<Core>,
 }
 
-/// A member of the cluster, as all members see it.
+/// A member as recorded in the cluster's membership.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ClusterMember {
-    /// Its id.
+    /// The member's ID.
     pub id: MemberId,
-    /// Where its peers reach it.
+    /// The URLs at which peers reach the member.
     pub peer_urls: Vec<String>,
-    /// Whether it was added to receive the log only.
+    /// Whether the member is a learner, which receives the log but does not vote.
     pub is_learner: bool,
-    /// Whether it is a voter that has no vote yet: it has not started, or not caught up.
+    /// Whether the member was added as a voter but cannot vote yet, because it has not started or
+    /// caught up.
     pub is_pending: bool,
 }
 
-/// What the tasks of a member share.
+/// The state that all tasks of a member share.
 pub(crate) struct Core {
     pub(crate) config: MemberConfig,
     pub(crate) raft: Raft,
@@ -90,7 +92,7 @@ pub(crate) struct Core {
     pub(crate) copies: crate::snapshot::state_copies::StateCopies,
     pub(crate) log_floor: LogFloor,
     pub(crate) receiving: Arc<crate::snapshot::receiving::SnapshotReceiver>,
-    /// Held while the members are changed: one step after the other.
+    /// The lock that serializes membership changes.
     pub(crate) changing: tokio::sync::Mutex<()>,
     pub(crate) addresses: crate::network::Addresses,
     pub(crate) removal: crate::consensus::membership::removal::Removal,
@@ -99,15 +101,15 @@ pub(crate) struct Core {
     pub(crate) leader_calls: OnceLock<Arc<dyn LeaderCalls>>,
     /// Whether this member's log disk hangs, so that it must not stay the leader.
     pub(crate) log_disk_hangs: AtomicBool,
-    /// See [`Consensus::set_unfit_to_lead`].
+    /// Whether this member is unfit to lead; see [`Consensus::set_unfit_to_lead`].
     pub(crate) is_unfit: AtomicBool,
-    /// See [`Consensus::set_disk_low`].
+    /// Whether this member is low on disk space; see [`Consensus::set_disk_low`].
     pub(crate) is_disk_low: AtomicBool,
-    /// When this member last asked for pre-votes.
+    /// The time at which this member last requested pre-votes.
     pub(crate) campaigned_at: parking_lot::Mutex<Option<Instant>>,
     pub(crate) transfers: crate::consensus::election::transfer::Transfers,
     pub(crate) links: Arc<crate::leadership::links::LeaderLinks>,
-    /// Why this member ended itself.
+    /// The reason why this member stopped itself.
     pub(crate) fault: OnceLock<String>,
     pub(crate) next_id: AtomicU64,
     pub(crate) stopping: AtomicBool,
@@ -116,12 +118,12 @@ pub(crate) struct Core {
 }
 
 impl Core {
-    /// The current leadership.
+    /// Returns the current leadership.
     pub(crate) fn leadership(&self) -> Leadership {
         leadership::derive(&self.metrics.borrow_watched(), &self.contact, self.config.timing)
     }
 
-    /// A lane to a member of the cluster.
+    /// Returns a client for calling a cluster member on the given lane (a dedicated connection).
     pub(crate) fn peer(&self, member: MemberId, lane: Lane) -> Option<Arc<dyn PeerHandler>> {
         let metrics = self.metrics.borrow_watched();
         let node = metrics.membership_config.get_node(&member.0)?;
@@ -129,7 +131,7 @@ impl Core {
         Some(self.transport.peer(&address, lane))
     }
 
-    /// Ends when the member stops.
+    /// Completes when the member stops.
     pub(crate) async fn stopped(&self) {
         let mut stop = self.stop.subscribe();
         // An error means that the sender is gone, which is a stop as well.
@@ -140,19 +142,19 @@ impl Core {
         *self.stop.borrow()
     }
 
-    /// Whether the newest membership this member knows is committed.
+    /// Returns whether the latest membership that this member knows is committed.
     pub(crate) fn is_membership_committed(&self) -> bool {
         let metrics = self.metrics.borrow_watched();
         let at = metrics.membership_config.log_id();
         at.is_some() && *at <= metrics.local_committed
     }
 
-    /// The newest applied position.
+    /// Returns the position of the last applied entry.
     pub(crate) fn applied_log_id(&self) -> Option<LogId> {
         *self.applied.borrow()
     }
 
-    /// Up to which index the state is flushed, and the log is cut.
+    /// Returns the indexes up to which the state is flushed and the log is purged.
     pub(crate) fn flushed_and_cut(&self) -> Option<(u64, u64)> {
         let metrics = self.metrics.borrow_watched();
         let flushed = to_store(metrics.snapshot.as_ref()?).index;
@@ -166,8 +168,8 @@ impl Core {
         reached.map(|_| ()).map_err(|_| ReadIndexError::Stopped)
     }
 
-    /// Waits for another leadership than `seen`, but only a moment: a peer may know of one before
-    /// this member does.
+    /// Waits until the leadership differs from `seen`, but at most one heartbeat interval, because
+    /// a peer may learn of a new leader before this member does.
     pub(crate) async fn wait_for_change(&self, seen: Leadership) {
         let mut changes = self.leadership_changes.clone();
         changes.mark_unchanged();
@@ -181,19 +183,20 @@ impl Core {
         }
     }
 
-    /// Ends the consensus core of a member that must not go on, for a person to read why.
+    /// Logs a fatal error for the operator and shuts down the Raft core.
     pub(crate) fn end(self: &Arc<Self>, fault: String) {
         tracing::error!("{fault}");
         if self.fault.set(fault).is_ok() {
             let raft = self.raft.clone();
-            // On a separate task: the core often waits for the caller that stops it.
+            // Shut down on a separate task, because the core is often waiting for the caller that
+            // stops it.
             drop(self.runtime.spawn(async move { raft.shutdown().await }));
         }
     }
 
     fn new_id(&self) -> u64 {
         let count = self.next_id.fetch_add(1, Ordering::Relaxed);
-        // The member in the upper bits keeps two members' counters apart.
+        // The member ID in the upper bits keeps the command IDs of different members distinct.
         (self.identity.member_id().0 << 48) | (count & 0xffff_ffff_ffff)
     }
 }
@@ -227,7 +230,7 @@ impl Consensus {
         self.core.admission.set_limits(commands_max, bytes_max);
     }
 
-    /// Waits until a read of the local store sees everything that was committed before the call.
+    /// Waits until a read of the local store sees every entry that was committed before the call.
     ///
     /// *Errors*: retrying is safe.
     pub async fn read_index(&self) -> Result<(), ReadIndexError> {
@@ -243,7 +246,7 @@ impl Consensus {
                     Ok(Some(log_id)) => return core.wait_applied(log_id.index).await,
                     Err(ReadIndexError::Stopped) => return Err(ReadIndexError::Stopped),
                     Err(_) if core.is_stopped() => return Err(ReadIndexError::Stopped),
-                    // A round failed; nothing was read, so the next one may try.
+                    // This read index round failed. Nothing was read, so it is safe to retry.
                     Err(_) => core.wait_for_change(seen).await,
                 }
             }
@@ -256,11 +259,12 @@ impl Consensus {
         }
     }
 
-    /// A sole voter needs no confirmation from peers once it has committed in its own term.
+    /// Returns the commit index if this member is the sole voter and has committed in its own term,
+    /// in which case a read needs no confirmation from peers.
     ///
     /// No other member can be elected without this member's vote: a second voter counts only after
     /// an entry that this member wrote, and a third only after that entry is committed. By then the
-    /// core's report names more than one voter.
+    /// core's metrics list more than one voter.
     pub(crate) fn sole_voter_commit(&self) -> Option<u64> {
         let metrics = self.core.metrics.borrow_watched();
         let leads = metrics.state == openraft::ServerState::Leader;
@@ -271,22 +275,22 @@ impl Consensus {
         (committed.leader_id.term == metrics.current_term).then(|| to_store(committed).index)
     }
 
-    /// Who leads, as far as this member can prove it now.
+    /// Returns the current leader, as far as this member can prove it.
     pub fn leadership(&self) -> Leadership {
         self.core.leadership()
     }
 
-    /// The newest term this member knows.
+    /// Returns the latest term that this member knows.
     pub fn term(&self) -> u64 {
         self.core.metrics.borrow_watched().current_term
     }
 
-    /// The leadership, as it changes.
+    /// Returns a receiver that follows leadership changes.
     pub fn leadership_changes(&self) -> watch::Receiver<Leadership> {
         self.core.leadership_changes.clone()
     }
 
-    /// The members, in the order of their ids.
+    /// Returns the cluster's members, sorted by ID.
     pub fn members(&self) -> Vec<ClusterMember> {
         let metrics = self.core.metrics.borrow_watched();
         let membership = metrics.membership_config.membership();
@@ -301,38 +305,39 @@ impl Consensus {
             .collect()
     }
 
-    /// Whether this member, as far as it knows, was added to receive the log only.
+    /// Returns whether this member is a learner, according to its own view of the membership.
     pub fn is_learner(&self) -> bool {
         let metrics = self.core.metrics.borrow_watched();
         is_learner(metrics.membership_config.membership(), metrics.id)
     }
 
-    /// Where in the log the newest membership is that this member knows, committed or not; 0: none.
+    /// Returns the log index of the latest membership that this member knows, committed or not, or
+    /// 0 if there is none.
     pub fn membership_index(&self) -> u64 {
         let metrics = self.core.metrics.borrow_watched();
         metrics.membership_config.log_id().as_ref().map_or(0, |at| to_store(at).index)
     }
 
-    /// Whose state is corrupt, by the digests that members exchange all the time. The leader hears
-    /// all of them.
+    /// Returns which members have corrupt state, based on the digests that members continuously
+    /// exchange. The leader receives the digests of all members.
     pub fn corruption(&self) -> crate::apply::digest::Corruption {
         let members: Vec<MemberId> = self.members().iter().map(|member| member.id).collect();
         self.core.digests.corruption(self.core.identity.member_id(), &members)
     }
 
-    /// The ids of the cluster and of this member.
+    /// Returns the cluster ID and this member's ID.
     pub fn ids(&self) -> (ClusterId, MemberId) {
         let identity = self.core.identity.identity();
         (identity.cluster_id, identity.member_id)
     }
 
-    /// What peers may ask this member: to be served by the transport's listening side.
+    /// Returns the handler for calls from peers, which the transport's listener must serve.
     pub fn peer_handler(&self) -> Arc<dyn PeerHandler> {
         Arc::new(Handler::new(Arc::clone(&self.core)))
     }
 
-    /// The runtime the core runs on: the peers' listener belongs there too, so that no client's
-    /// request delays a heartbeat.
+    /// Returns the runtime of the Raft core. The peer listener should run there too, so that client
+    /// requests cannot delay heartbeats.
     pub fn runtime(&self) -> tokio::runtime::Handle {
         self.core.runtime.clone()
     }
@@ -342,9 +347,10 @@ impl Consensus {
         drop(self.core.leader_calls.set(calls));
     }
 
-    /// Asks the leader what only it can answer; in place when this member leads.
+    /// Sends a request that only the leader can handle, or handles it locally if this member is the
+    /// leader.
     ///
-    /// *Errors*: the call may have been handled unless the error says otherwise.
+    /// *Errors*: the call may have been handled unless the error indicates otherwise.
     pub async fn ask_leader(
         &self,
         request: peer::ask_leader_request::Request,
@@ -364,10 +370,11 @@ impl Consensus {
         let removes_this = removes(&request, core.identity.member_id());
         let response = peer.ask_leader(request).await?;
         if removes_this {
-            // The leader sends this member nothing any more, also not the entry that removed it.
+            // The leader sends nothing more to a removed member, not even the entry that removed
+            // it.
             core.removal.look_now();
         } else if let Some(log_id) = &response.log_id {
-            // Read your write: what the leader did is visible here before the answer is.
+            // Read your writes: apply the leader's change locally before returning the response.
             let waited = core.wait_applied(log_id.index);
             drop(tokio::time::timeout(core.config.timing.request_timeout(), waited).await);
         }
@@ -393,19 +400,20 @@ fn removes(request: &peer::AskLeaderRequest, member: MemberId) -> bool {
     matches!(&request.request, Some(Request::MemberRemove(remove)) if remove.id == member.0)
 }
 
-/// One proposal on its way to the leader.
+/// The state of one proposal while it is being routed to the leader.
 struct Attempt<'a> {
     core: &'a Core,
     id: u64,
-    /// Set once the command may have been accepted somewhere: what a passed deadline then means.
+    /// The error to return on timeout, set once a leader may have accepted the command.
     maybe_accepted: Option<ProposeError>,
 }
 
 /// The result of passing a command to the leader.
 enum HandOverOutcome {
-    /// The answer comes with the command's applying on this member.
+    /// The command may have been accepted; the result arrives when this member applies it. The
+    /// error is returned on timeout.
     Awaited(ProposeError),
-    /// Certainly not accepted; another leader may take it.
+    /// The command was certainly not accepted, so it can be retried with another leader.
     NotAccepted,
     Refused(ProposeError),
 }
@@ -462,8 +470,8 @@ impl Attempt<'_> {
             command: Some(command.clone()),
             term: seen.term,
         };
-        // On a task of its own: this member's applying often answers before the leader's word
-        // comes, and a call broken off each time would wear the connection out.
+        // Run the call on its own task. This member often applies the command before the leader
+        // responds, and canceling the call each time would degrade the connection.
         let deadline = self.core.config.timing.request_timeout();
         let call =
             tokio::spawn(

@@ -1,7 +1,8 @@
 //! Handles calls from peers.
 //!
-//! Invariants: no call is handled before cluster, receiver and sender's data directory were
-//! checked; a command taken from a peer is never handed on.
+//! Invariants: a call is handled only after its cluster, its receiver and the sender's data
+//! directory have been checked; a command received from a peer is never forwarded again.
+//!
 //! Must not know: how calls arrive.
 
 use std::pin::pin;
@@ -28,7 +29,7 @@ use crate::peer::{PeerAnswer, PeerAnswers, PeerHandler, convert};
 use crate::snapshot;
 use crate::types::{Runtime, TypeConfig, Vote};
 
-/// Answers the calls of peers.
+/// The handler for calls from peers.
 pub(crate) struct Handler {
     core: Arc<Core>,
 }
@@ -67,13 +68,14 @@ impl Handler {
         let answers = self.in_raft_scope(|| self.core.raft.stream_append(input));
         let core = Arc::clone(&self.core);
         let answers = answers.map(move |result| answer(&core, &entered, result));
-        // A request that could not be read ends the stream with its reason.
+        // A malformed request ends the stream with its error.
         let reason = stream::once(async move { bad.lock().take() });
         Ok(answers.chain(reason.filter_map(|error| async move { error.map(Err) })).boxed())
     }
 
-    /// openraft spawns a task that pumps the stream: it must be born in the scope of the member's
-    /// randomness and on the member's runtime, whichever task polls this.
+    /// Runs `make` on the member's runtime and in the scope of its random seed, whichever task
+    /// polls this call. openraft spawns a task to drive the append stream, and that task must
+    /// inherit both.
     fn in_raft_scope<T>(&self, make: impl FnOnce() -> T) -> T {
         let _on = self.core.runtime.enter();
         let scoped = Runtime::scope(self.core.config.seed, async { make() });
@@ -94,8 +96,9 @@ impl Handler {
         let patience = Duration::from_millis(self.core.config.timing.heartbeat_ms / 2);
         let response = match tokio::time::timeout(patience, &mut appended).await {
             Ok(response) => response,
-            // openraft answers once everything before is synced. That this disk is slow must not
-            // end the leadership, and all that the leader takes from this answer is the time.
+            // openraft responds only after all earlier entries are synced. A slow disk on this
+            // member must not cost the leader its leadership, and the leader uses only the timing
+            // of this response.
             Err(_) if is_heartbeat && self.follows(vote).await? => {
                 return Ok(respond(&self.core, sequence, vote, &Ok(prev)));
             }
@@ -107,7 +110,8 @@ impl Handler {
             AppendEntriesResponse::Conflict => {
                 let at = prev.ok_or_else(|| convert::malformed("a conflict before the log"))?;
                 if is_heartbeat {
-                    // It names an entry that this member acknowledged to the same leader.
+                    // A heartbeat refers to an entry that this member has acknowledged to the same
+                    // leader, so a conflict means lost data.
                     self.core.end(set_back(self.core.identity.member_id(), at));
                 }
                 Err(openraft::raft::StreamAppendError::Conflict(at))
@@ -119,7 +123,8 @@ impl Handler {
         Ok(respond(&self.core, sequence, vote, &result))
     }
 
-    /// Whether this member follows the leader with that vote, after all requests it has taken.
+    /// Returns whether this member follows the leader with that vote, after processing all requests
+    /// received so far.
     async fn follows(&self, leader: Vote) -> Result<bool, PeerError> {
         let follows = self.core.raft.with_raft_state(move |state| *state.vote_ref() == leader);
         follows.await.map_err(stopped)
@@ -144,7 +149,8 @@ impl Handler {
         response.map(|response| convert::vote_response_to_message(&response)).map_err(stopped)
     }
 
-    /// Refuses a leader that was replaced: it must not push aside what a newer one sends.
+    /// Rejects a leader from an older term, so that it cannot displace a snapshot that a newer
+    /// leader is sending.
     fn check_term(&self, vote: Option<&peer::Vote>) -> Result<(), PeerError> {
         let term = convert::vote_from_message(vote)?.leader_id.term;
         let newest = self.core.metrics.borrow_watched().current_term;
@@ -177,8 +183,9 @@ impl Handler {
             blocking: self.core.blocking,
         };
         let received = receiver.receive(&turn, begin, chunks).await?;
-        // A late append may have brought the snapshot's entries, and more. openraft would then take
-        // its log to end at the snapshot. Once it knows that they are committed, it keeps the log.
+        // A delayed append may have delivered the snapshot's entries and later ones. openraft would
+        // then assume that its log ends at the snapshot. Marking the entries as committed first
+        // makes it keep the log.
         let (vote, last) = (received.vote, received.meta.last_log_id);
         let probe =
             AppendEntriesRequest { vote, prev_log_id: last, entries: vec![], leader_commit: last };
@@ -272,7 +279,8 @@ impl Handler {
     ) -> Result<peer::ReadIndexResponse, PeerError> {
         self.check(request.header.as_ref()).await?;
         let confirmed = if self.core.leadership().is_leader {
-            // One round for all members' reads: each is a word with every follower.
+            // Share one read index round among all members' reads, because each round contacts
+            // every follower.
             self.core.read_index.join_for_peer().await
         } else {
             Err(ReadIndexError::LeaderChanged)
@@ -349,7 +357,8 @@ fn peer_member(member: crate::ClusterMember) -> peer::PeerMember {
     }
 }
 
-/// Sequence and vote of the requests that entered the core and were not answered.
+/// The sequence number and vote of each append request that was passed to the core and has no
+/// response yet.
 #[derive(Default)]
 struct PendingAppends(std::collections::VecDeque<(u64, Vote)>);
 

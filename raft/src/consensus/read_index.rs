@@ -1,9 +1,9 @@
-//! Linearizable reads: one confirmation of the leadership for all that wait.
+//! Linearizable reads, batched so that one leadership confirmation serves all waiting reads.
 //!
-//! A round serves the reads that wait when it starts. Later reads wait for the next round, because
-//! a result is valid only for reads that arrived before it was requested (etcd #20418).
+//! A round serves the reads that are waiting when it starts. Later reads wait for the next round,
+//! because a result is valid only for reads that arrived before it was requested (etcd #20418).
 //!
-//! Must not know: what is read.
+//! Must not know: which data is read.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -26,7 +26,7 @@ use crate::types::to_store;
 
 type Round = Result<Option<LogId>, ReadIndexError>;
 
-/// The reads that wait for the next round. Clones share them.
+/// The queue of reads that are waiting for the next read index round. Clones share the queue.
 #[derive(Clone, Default)]
 pub(crate) struct ReadIndex {
     shared: Arc<ReadQueue>,
@@ -40,13 +40,14 @@ struct ReadQueue {
 
 struct ReadWaiter {
     answer: oneshot::Sender<Round>,
-    /// Where the answer is waited for.
+    /// The runtime on which the reader waits for the result.
     runtime: Option<Handle>,
-    /// A peer asked: it is answered by a leader, or refused, and never handed on.
+    /// Whether the read came from a peer. Such a read is confirmed if this member is the leader and
+    /// rejected otherwise; it is never forwarded.
     of_peer: bool,
 }
 
-/// Rings when it is dropped.
+/// A guard that notifies the read index task when it is dropped.
 struct Ring<'a>(&'a Notify);
 
 impl Drop for Ring<'_> {
@@ -56,12 +57,13 @@ impl Drop for Ring<'_> {
 }
 
 impl ReadIndex {
-    /// Joins the next round: how far a read that starts now must have applied.
+    /// Joins the next round and returns the log ID that must be applied before a read that starts
+    /// now.
     pub(crate) async fn join(&self) -> Round {
         self.wait(false).await
     }
 
-    /// Joins the next round for a peer.
+    /// Joins the next read index round on behalf of a peer.
     pub(crate) async fn join_for_peer(&self) -> Round {
         self.wait(true).await
     }
@@ -74,17 +76,17 @@ impl ReadIndex {
             others.push(waiting);
             others.len() == 1
         };
-        // The guard wakes the round even if this future is dropped.
+        // The guard wakes the read index task even if this future is dropped.
         let ring = is_first.then(|| Ring(&self.shared.bell));
         if ring.is_some() {
-            // The reads of other tasks that are ready join the same round.
+            // Yield so that reads from other runnable tasks can join the same round.
             tokio::task::yield_now().await;
         }
         drop(ring);
         receiver.await.unwrap_or(Err(ReadIndexError::Stopped))
     }
 
-    /// Runs one round after another while reads are waiting. One task runs it.
+    /// Runs read index rounds one after another while reads are waiting. Runs as a single task.
     pub(crate) async fn run(self, core: Arc<Core>) {
         loop {
             let waiting = std::mem::take(&mut *self.shared.waiting.lock());
@@ -143,11 +145,12 @@ fn refused(refusal: &peer::Refusal) -> ReadIndexError {
 }
 
 impl Consensus {
-    /// Whether this member leads according to its lease, that is, a recent acknowledgement by a
-    /// quorum; it sends no message. If so, its state shows all that it committed before the call.
+    /// Returns whether this member is the leader according to its lease, that is, a recent
+    /// acknowledgement by a quorum. Sends no message. If true, the local state includes everything
+    /// this member committed before the call.
     ///
-    /// Not enough for a linearizable read: a voter that restarts forgets its promise not to elect
-    /// another leader, so there may be a newer leader, for less than an election timeout.
+    /// This is not enough for a linearizable read: a voter that restarts forgets its promise not to
+    /// elect another leader, so a newer leader may exist for less than an election timeout.
     pub async fn leads_by_lease(&self) -> bool {
         let core = &self.core;
         let has_lease = || {
@@ -164,12 +167,12 @@ impl Consensus {
                 None => return false,
             },
         };
-        // The wait may have been long.
+        // Check the lease again, because it may have expired while waiting for the apply.
         core.wait_applied(committed).await.is_ok() && has_lease()
     }
 }
 
-/// The commit position of a leader within its lease.
+/// Returns the commit position if this member is the leader and its lease is valid.
 async fn committed_by_lease(core: &Core) -> Option<LogId> {
     if core.log_disk_hangs.load(Ordering::Relaxed) {
         return None;
@@ -178,10 +181,12 @@ async fn committed_by_lease(core: &Core) -> Option<LogId> {
     Some(to_store(linearizer.read_log_id().log_id()))
 }
 
-/// Has a quorum confirm that this member leads, and answers its commit position of before.
+/// Confirms this member's leadership with a quorum, and returns the commit position from before the
+/// confirmation.
 async fn confirm(core: &Core) -> Round {
     if core.log_disk_hangs.load(Ordering::Relaxed) {
-        // The question is a heartbeat: followers that hear it elect no leader that could write.
+        // Do not confirm while the disk hangs: a confirmation acts as a heartbeat and would keep
+        // the followers from electing a leader that can write.
         return Err(ReadIndexError::TimedOut);
     }
     let fresh = LinearizerOption::new(Some(Duration::ZERO), true);

@@ -1,10 +1,10 @@
-//! When the state is flushed and the log is cut.
+//! Decides when to flush the state and when to purge the log.
 //!
-//! Invariants: the log is cut only below what is flushed; entries that a lagging follower may still
-//! want are kept, bounded by number and bytes; while a snapshot is on its way the entries after it
-//! are held, bounded by bytes, or a slow follower would need one snapshot after the other for ever;
-//! a follower that is further behind than those bytes gets a snapshot, also while it still answers.
-//! Must not know: how a flush is done.
+//! Invariants: the log is purged only up to the flushed index; entries that a lagging follower may
+//! still need are kept, up to a count and a byte limit; while a snapshot is being sent, the entries
+//! after it are kept up to the byte limit, or a slow follower would need one snapshot after
+//! another; a follower that lags by more than the byte limit gets a snapshot, even if it still
+//! responds. Must not know: how a flush is done.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -16,14 +16,14 @@ use tokio::time::Instant;
 use super::{Consensus, Core};
 use crate::config::Retention;
 
-/// How often the counters are looked at.
+/// The interval at which the apply counters are checked.
 const LOOK_INTERVAL: Duration = Duration::from_millis(200);
 
-/// Index and bytes applied since the start, noted as they grow.
+/// Samples of the applied index and the total bytes applied since startup.
 #[derive(Default)]
 struct Growth {
     samples: VecDeque<(u64, u64)>,
-    /// Entries from one sample to the next, at least.
+    /// The minimum number of entries between two samples.
     step: u64,
     now_bytes: u64,
 }
@@ -38,7 +38,7 @@ impl Growth {
         }
         self.samples.push_back((index, bytes));
         if self.samples.len() > Self::SAMPLES_MAX {
-            // Half the resolution, twice the reach.
+            // Drop every other sample, which halves the resolution and doubles the range covered.
             self.step = 2 * self.step + 1;
             let mut odd = false;
             self.samples.retain(|_| {
@@ -48,7 +48,7 @@ impl Growth {
         }
     }
 
-    /// The first index such that no more than `bytes_max` were applied after it.
+    /// Returns the first sampled index after which at most `bytes_max` bytes were applied.
     fn index_within(&self, bytes_max: u64) -> u64 {
         let edge = self.now_bytes.saturating_sub(bytes_max);
         let kept = self.samples.iter().find(|(_, bytes)| *bytes >= edge);
@@ -56,8 +56,8 @@ impl Growth {
     }
 }
 
-/// While disk space is low, the state is flushed after this many bytes of entries, and no more are
-/// kept. With none kept, a follower that lags by one entry would need a snapshot.
+/// The flush threshold and the log retention limit, in bytes, while disk space is low. It is not
+/// zero, because a follower that lags by one entry would then need a snapshot.
 const LOW_DISK_LOG_BYTES: u64 = 8 << 20;
 
 impl Consensus {
@@ -76,7 +76,7 @@ fn current_retention(core: &Core) -> Retention {
     retention
 }
 
-/// Flushes and cuts until the member stops. One task runs it.
+/// Flushes the state and purges the log periodically. Runs as a single task until the member stops.
 pub(crate) async fn run(core: Arc<Core>) {
     let mut growth = Growth::default();
     let mut flushed_bytes = 0;
@@ -89,8 +89,8 @@ pub(crate) async fn run(core: Arc<Core>) {
             () = tokio::time::sleep(LOOK_INTERVAL) => {}
         }
         if core.apply.compact_step().is_err() {
-            // An idle member might not notice for a long time: a flush returns the error that stops
-            // it.
+            // Trigger a flush, which returns the storage error and stops the member. An idle member
+            // might otherwise not notice the error for a long time.
             drop(core.raft.trigger().snapshot().await);
             return;
         }
@@ -117,7 +117,8 @@ pub(crate) async fn run(core: Arc<Core>) {
 async fn remove_stale_part(core: &Core, applied_index: u64) {
     if let Some(stale) = core.receiving.stale(applied_index) {
         tracing::info!("discarding a partly received snapshot");
-        // An error means that the runtime shuts down: the next start removes it.
+        // An error means that the runtime is shutting down. The next start then removes the partial
+        // snapshot.
         drop(core.blocking.run(move || drop(stale)).await);
     }
 }
@@ -129,13 +130,14 @@ async fn cut(core: &Core, growth: &Growth, retention: &Retention) {
     if upto <= cut {
         return;
     }
-    // Positions outside the core count from 1.
+    // Subtract 1, because openraft counts indexes from 0 and the rest of Engram from 1.
     if let Some(upto) = upto.checked_sub(1)
         && let Err(error) = core.raft.trigger().purge_log(upto).await
     {
         tracing::debug!(%error, "the log is not cut: the core has stopped");
     }
-    // Order: openraft must want the cut before a stream ends, or it begins the same stream again.
+    // Order: request the purge before raising the floor closes a stream, or openraft would reopen
+    // the same stream.
     core.log_floor.raise(growth.index_within(retention.keep_bytes).min(flushed));
 }
 

@@ -13,8 +13,8 @@ use crate::leadership;
 use crate::limits;
 
 impl Consensus {
-    /// Stops the member: hands the leadership over, flushes, closes. Later calls return at once;
-    /// what is proposed afterwards ends as stopped.
+    /// Stops the member: transfers the leadership, flushes the state and closes the log. Later
+    /// calls return immediately, and later proposals fail as stopped.
     pub async fn shutdown(&self) {
         if self.core.stopping.swap(true, Ordering::AcqRel) {
             return;
@@ -29,7 +29,8 @@ impl Consensus {
                 tracing::warn!(%error, "stopping without handing the leadership over");
             }
         }
-        // Not earlier: the next leader needs this member's vote, and must be able to reach it.
+        // Stop only after the transfer: the next leader needs this member's vote and must be able
+        // to reach it.
         self.core.stop.send_replace(true);
         self.core.batcher.close();
         if let Err(error) = self.core.flusher.flush().await {
@@ -38,8 +39,8 @@ impl Consensus {
         self.close().await;
     }
 
-    /// Ends the member the way a crash does: nothing is handed over or flushed. For simulation and
-    /// tests.
+    /// Stops the member as a crash would, without transferring the leadership or flushing. For
+    /// simulation and tests.
     pub async fn kill(&self) {
         self.core.stopping.store(true, Ordering::Release);
         self.core.stop.send_replace(true);

@@ -1,8 +1,9 @@
-//! Adds this member's identity to outgoing calls, and checks the identity of incoming ones.
+//! Adds this member's identity to outgoing calls, and checks the identity of incoming calls.
 //!
-//! Invariants: a call is accepted only for this cluster and this member; the data directory under
-//! which a peer was first seen is kept for ever, so that a wiped peer that computes the same id is
-//! refused instead of voting a second time.
+//! Invariants: a call is accepted only if it is for this cluster and this member; the data
+//! directory with which a peer was first seen is remembered forever, so that a wiped peer that
+//! computes the same ID is rejected instead of voting a second time.
+//!
 //! Must not know: how a call arrives.
 
 use std::collections::BTreeMap;
@@ -18,12 +19,13 @@ use crate::errors::{PeerError, StartError};
 use crate::limits;
 use crate::log::LogFiles;
 
-/// Name of the file with the marks of peers, inside the log directory.
+/// The name of the file in the log directory that stores the peers' data directory marks.
 const KNOWN_PEERS_FILE: &str = "known-peers";
 
 const KNOWN_PEERS_MAGIC: [u8; 4] = *b"EGKP";
 const KNOWN_PEERS_VERSION: u8 = 1;
-/// Member id, then mark.
+/// The size of one record in the known-peers file: the member ID followed by the data directory
+/// mark.
 const KNOWN_PEER_BYTES: usize = 24;
 
 /// The data directories under which peers were seen, kept in a file.
@@ -33,7 +35,7 @@ pub(crate) struct KnownPeers {
 }
 
 impl KnownPeers {
-    /// Reads the file. A missing file means that no peer has been seen yet.
+    /// Loads the known-peers file. A missing file means that no peer has been seen yet.
     pub(crate) fn load(files: &Arc<dyn LogFiles>) -> Result<Self, StartError> {
         let marks = match files.read_file(KNOWN_PEERS_FILE)? {
             None => BTreeMap::new(),
@@ -45,7 +47,8 @@ impl KnownPeers {
     }
 }
 
-/// `EGKP`, version, then per member its id (big endian) and mark, then CRC-32C (little endian).
+/// Encodes the known-peers file: `EGKP`, version, each member's ID (big endian) and mark, then a
+/// CRC-32C (little endian).
 fn encode_marks(marks: &BTreeMap<u64, DataMark>) -> Vec<u8> {
     let mut bytes = KNOWN_PEERS_MAGIC.to_vec();
     bytes.push(KNOWN_PEERS_VERSION);
@@ -74,11 +77,12 @@ fn decode_marks(bytes: &[u8]) -> Option<BTreeMap<u64, DataMark>> {
     chunks.map(row).collect()
 }
 
-/// This member, and what it knows of its peers' data directories.
+/// This member's identity, and the known data directory marks of its peers.
 pub(crate) struct LocalIdentity {
     identity: Identity,
     known: Mutex<BTreeMap<u64, DataMark>>,
-    /// Held while the file is written; readers do not wait for the disk.
+    /// The log directory, locked while the known-peers file is written. The separate lock keeps
+    /// readers from waiting for the disk.
     files: Mutex<Arc<dyn LogFiles>>,
 }
 
@@ -95,14 +99,14 @@ impl LocalIdentity {
         &self.identity
     }
 
-    /// The mark under which `member` was seen.
+    /// Returns the data directory mark with which `member` was first seen.
     pub(crate) fn known_mark(&self, member: MemberId) -> Option<DataMark> {
         self.known.lock().get(&member.0).copied()
     }
 
-    /// The header of a call to `member`. It names the data directory that is meant, if that is
-    /// known: a wiped member must not take part under its old id, neither when it calls nor when
-    /// called.
+    /// Builds the header of a call to `member`. The header includes the target's data directory
+    /// mark, if known, because a wiped member must not participate under its old ID, either as
+    /// caller or as callee.
     pub(crate) fn header_to(&self, member: MemberId) -> PeerHeader {
         let to = self.known_mark(member);
         PeerHeader {
@@ -114,7 +118,7 @@ impl LocalIdentity {
         }
     }
 
-    /// Records a peer's identity from its first answer.
+    /// Records a peer's identity from its first response.
     ///
     /// *Errors*: the peer is not `expected`, or it has a different data directory.
     pub(crate) fn learn(
@@ -135,8 +139,8 @@ impl LocalIdentity {
         self.check_mark(expected, mark_of(expected, &answer.identity)?)
     }
 
-    /// Checks the header of a call that was received, and remembers a sender seen for the first
-    /// time: that waits for the disk.
+    /// Checks the header of an incoming call. A sender seen for the first time is recorded, which
+    /// waits for the disk.
     ///
     /// *Errors*: [`PeerError::Identity`]: the call must not be handled.
     pub(crate) fn check(&self, header: Option<&PeerHeader>) -> Result<MemberId, PeerError> {
@@ -179,15 +183,15 @@ impl LocalIdentity {
         }
     }
 
-    /// Keeps the mark of a peer that is seen for the first time.
+    /// Stores the mark of a peer that is seen for the first time.
     ///
-    /// *Durability*: on return, so before the peer's first vote: a forgotten mark would let a wiped
-    /// member in.
+    /// *Durability*: on return, and so before the peer's first vote. A forgotten mark would let a
+    /// wiped member rejoin.
     fn remember(&self, from: MemberId, mark: DataMark) -> Result<(), PeerError> {
         let files = self.files.lock();
         let mut marks = self.known.lock().clone();
         if marks.contains_key(&from.0) {
-            // Another call was quicker.
+            // A concurrent call has already recorded this peer.
             drop(files);
             return self.check_mark(from, mark);
         }
@@ -205,8 +209,8 @@ impl LocalIdentity {
     }
 }
 
-/// Explains that `witness` knows `member` with another data directory. Neither of them can
-/// tell which of the two is out of date.
+/// Returns the error message for when `witness` knows `member` with a different data directory.
+/// Neither member can tell which of the two is out of date.
 fn other_directory(member: MemberId, witness: MemberId) -> String {
     format!(
         "member {witness} knows member {member} with another data directory. If the cluster was \

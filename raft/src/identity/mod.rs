@@ -1,8 +1,9 @@
-//! A member's identity: etcd's static ids, and the file that pins them to a data directory.
+//! A member's identity: etcd's static IDs, and the file that binds them to a data directory.
 //!
-//! Invariant: a data directory belongs to one `(cluster id, member id)` for ever. A static id holds
-//! no time, so a wiped member would compute the same id again; the file, and the question to the
-//! peers before a bootstrap, keep it from voting twice.
+//! Invariant: a data directory belongs to one `(cluster id, member id)` forever. A static ID
+//! contains no timestamp, so a wiped member would compute the same ID again. The identity file, and
+//! a check with the peers before a bootstrap, keep such a member from voting twice.
+//!
 //! Must not know: openraft, sockets.
 
 pub(crate) mod local;
@@ -29,7 +30,7 @@ impl std::fmt::Display for ClusterId {
     }
 }
 
-/// The random mark of one data directory: two directories of the same member never share it.
+/// A random identifier of one data directory. Two directories of the same member never share it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub struct DataMark(pub [u8; 16]);
 
@@ -39,37 +40,37 @@ impl std::fmt::Display for DataMark {
     }
 }
 
-/// What a data directory is bound to.
+/// The cluster, member and random mark that a data directory is bound to.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Identity {
-    /// The cluster the member was made for.
+    /// The cluster that the member belongs to.
     pub cluster_id: ClusterId,
-    /// The member itself.
+    /// The member's ID.
     pub member_id: MemberId,
-    /// This data directory and no other.
+    /// The random mark that uniquely identifies this data directory.
     pub data_mark: DataMark,
 }
 
-/// Why an identity file is refused.
+/// The reason why an identity file is invalid.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum IdentityError {
-    /// The file has another length than this version writes.
+    /// The file's length differs from the length that this version writes.
     #[error("identity file has {found} bytes instead of {IDENTITY_BYTES}")]
     Length {
-        /// Bytes found.
+        /// The actual file length in bytes.
         found: usize,
     },
     /// The file does not begin like an identity file, or comes from a newer version.
     #[error("identity file has an unknown format")]
     Format,
-    /// The checksum does not fit the content.
+    /// The checksum does not match the content.
     #[error("identity file is damaged: its checksum does not match")]
     Checksum,
 }
 
 impl Identity {
-    /// The bytes of the identity file: `EGID`, version, cluster id and member id (big endian), data
-    /// mark, CRC-32C of all before it (little endian).
+    /// Encodes the identity file: `EGID`, version, cluster ID and member ID (big endian), data
+    /// mark, and a CRC-32C of all preceding bytes (little endian).
     pub fn encode(&self) -> [u8; IDENTITY_BYTES] {
         let mut bytes = [0; IDENTITY_BYTES];
         bytes[..4].copy_from_slice(&MAGIC);
@@ -82,9 +83,9 @@ impl Identity {
         bytes
     }
 
-    /// Reads what [`Identity::encode`] wrote.
+    /// Decodes an identity file written by [`Identity::encode`].
     ///
-    /// *Errors*: [`IdentityError`] names what is wrong; none of them goes away by a retry.
+    /// *Errors*: [`IdentityError`] describes the defect; a retry never helps.
     pub fn decode(bytes: &[u8]) -> Result<Self, IdentityError> {
         let bytes: &[u8; IDENTITY_BYTES] =
             bytes.try_into().map_err(|_| IdentityError::Length { found: bytes.len() })?;
@@ -102,17 +103,18 @@ impl Identity {
     }
 }
 
-/// The static id of a member: the first eight bytes, big endian, of the SHA-1 over its sorted peer
-/// URLs joined without a separator and followed by the cluster token.
+/// Returns the static ID of a member: the first eight bytes, big endian, of the SHA-1 over its
+/// sorted peer URLs joined without a separator and followed by the cluster token.
 ///
-/// *Source*: etcd `server/etcdserver/api/membership`, the rule for members without a time.
+/// *Source*: etcd `server/etcdserver/api/membership`, the rule for members without a timestamp.
 pub fn static_member_id(peer_urls: &[String], cluster_token: &str) -> MemberId {
     MemberId(hashed_member_id(peer_urls, cluster_token, None))
 }
 
-/// The id of a member that is added at run time: as [`static_member_id`], with the index of the
-/// membership it is added to and a random number appended in decimal. The index rises with every
-/// change, so an id is never used twice; etcd takes the time, which may go back.
+/// Returns the ID of a member that is added at run time. It is computed like [`static_member_id`],
+/// with the index of the current membership and a random number appended in decimal. The index
+/// increases with every change, so an ID is never reused; etcd uses the time instead, which can go
+/// backwards.
 pub fn added_member_id(
     peer_urls: &[String],
     cluster_token: &str,
@@ -123,10 +125,10 @@ pub fn added_member_id(
     MemberId(hashed_member_id(peer_urls, cluster_token, Some(&when)))
 }
 
-/// The id of a cluster: the first eight bytes, big endian, of the SHA-1 over its sorted member ids,
-/// eight bytes big endian each.
+/// Returns the ID of a cluster: the first eight bytes, big endian, of the SHA-1 over its sorted
+/// member IDs, each as eight big-endian bytes.
 ///
-/// *Source*: etcd `server/etcdserver/api/membership`, the id of a bootstrapped cluster.
+/// *Source*: etcd `server/etcdserver/api/membership`, the ID of a bootstrapped cluster.
 pub fn cluster_id(members: impl IntoIterator<Item = MemberId>) -> ClusterId {
     let mut ids: Vec<u64> = members.into_iter().map(|id| id.0).collect();
     ids.sort_unstable();
@@ -165,7 +167,8 @@ mod tests {
 
     #[test]
     fn single_member_ids_equal_those_of_a_default_etcd() {
-        // A default etcd (name default, http://localhost:2380, token etcd-cluster) reports these.
+        // An etcd with default settings (name `default`, `http://localhost:2380`, token
+        // `etcd-cluster`) reports these IDs.
         let member = static_member_id(&urls(&["http://localhost:2380"]), "etcd-cluster");
         assert_eq!(format!("{:x}", member.0), "8e9e05c52164694d");
         assert_eq!(cluster_id([member]).to_string(), "cdf818194e3a8c32");

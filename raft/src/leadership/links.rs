@@ -1,12 +1,13 @@
-//! Finds out whether the voters can connect to their leader.
+//! Detects whether the voters can connect to their leader.
 //!
 //! Heartbeats travel on connections that the leader opens, but a follower forwards reads and writes
-//! on connections of its own. So a leader whose peer port is closed keeps its followers, and they
-//! can serve nothing. Each voter therefore probes the leader and reports the result in its
-//! responses to heartbeats.
+//! on connections of its own. A leader whose peer port is closed therefore keeps its followers, but
+//! they cannot serve requests. Each voter probes the leader and reports the result in its heartbeat
+//! responses.
 //!
 //! Invariant: a report never affects a vote, a lease or an acknowledgement.
-//! Must not know: how the leadership moves.
+//!
+//! Must not know: how the leadership is transferred.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -59,7 +60,7 @@ impl LeaderLinks {
         self.own.lock()[position] = probe;
     }
 
-    /// Records the report in a follower's response.
+    /// Records the link state that a follower reports in its response.
     pub(crate) fn record(&self, follower: MemberId, response: &peer::AppendResponse) {
         let state = if response.cannot_reach_leader {
             LinkState::Broken { reaches_quorum: response.reaches_quorum }

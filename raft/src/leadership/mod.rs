@@ -1,11 +1,11 @@
 //! The current leader, as far as this member can prove it.
 //!
-//! The one place that answers the question: a leader counts as one only while a quorum acknowledged
-//! it within the lease, a follower names a leader only while it hears from it. openraft's isolated
-//! leader does not step down by itself, so its own state is no proof.
+//! This module is the only source of that information. A leader counts as leader only while a
+//! quorum has acknowledged it within the lease, and a follower reports a leader only while it hears
+//! from that leader. An isolated openraft leader does not step down by itself, so its own state is
+//! no proof.
 //!
-//! Must not know: who asks (keep-alive, expiry, status, health, metrics, reads and proposals all
-//! do).
+//! Must not know: its callers (keep-alive, expiry, status, health, metrics, reads and proposals).
 
 pub(crate) mod links;
 mod quorum_contact;
@@ -22,32 +22,32 @@ use crate::types::{CoreMetrics, TypeConfig};
 use openraft::ServerState;
 use quorum_contact::QuorumContact;
 
-/// Who leads.
+/// The current leader and term, as seen by this member.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Leadership {
-    /// The leader a quorum follows; `None` when there is no proof of one.
+    /// The leader that a quorum follows, or `None` if no leader can be confirmed.
     pub leader: Option<MemberId>,
     /// The newest term this member knows.
     pub term: u64,
-    /// Whether this member is that leader.
+    /// Whether this member is the confirmed leader.
     pub is_leader: bool,
 }
 
-/// A follower's memory of the last sign of life of a leader.
+/// A follower's record of its last contact with a leader.
 #[derive(Default)]
 pub(crate) struct Contact {
     last: Mutex<Option<(u64, u64, Instant)>>,
-    /// For how long there has been a leader; on the leader too.
+    /// Tracks how long the cluster has had a leader. The leader maintains this too.
     pub(crate) quorum: QuorumContact,
 }
 
 impl Contact {
-    /// The leader of `term` was heard and accepted just now.
+    /// Records that a message from the leader of `term` was just accepted.
     pub(crate) fn heard(&self, term: u64, leader: u64) {
         *self.last.lock() = Some((term, leader, Instant::now()));
     }
 
-    /// Whether any leader was heard within this time.
+    /// Returns whether any leader was heard from within the given time.
     pub(crate) fn is_younger_than(&self, time: Duration) -> bool {
         self.last.lock().is_some_and(|(_, _, at)| at.elapsed() < time)
     }
@@ -77,9 +77,9 @@ pub(crate) fn derive(metrics: &CoreMetrics, contact: &Contact, timing: Timing) -
     Leadership { leader: Some(MemberId(leader)), term, is_leader }
 }
 
-/// Whether this member is the only one whose vote counts.
+/// Returns whether this member is the only voter.
 pub(crate) fn is_sole_voter(metrics: &CoreMetrics) -> bool {
-    // Asked with every request: no set is made of them.
+    // This runs for every request, so avoid allocating a set of the voters.
     let mut voters = metrics.membership_config.get_joint_config().iter().flatten();
     voters.next() == Some(&metrics.id) && voters.all(|voter| *voter == metrics.id)
 }
@@ -90,7 +90,7 @@ fn is_acknowledged(metrics: &CoreMetrics, lease: Duration) -> bool {
     acked.is_some_and(|at| at.elapsed() < lease)
 }
 
-/// Whether `voter` has acknowledged a message that this leader sent within `lease`.
+/// Returns whether `voter` has acknowledged a message that this leader sent within `lease`.
 pub(crate) fn was_heard(metrics: &CoreMetrics, voter: u64, lease: Duration) -> bool {
     use openraft::Instant as _;
     let beats = metrics.heartbeat.as_ref();
@@ -98,8 +98,9 @@ pub(crate) fn was_heard(metrics: &CoreMetrics, voter: u64, lease: Duration) -> b
     last.is_some_and(|at| at.into_inner().elapsed() < lease)
 }
 
-/// Keeps `changes` at the derived leadership: looks when the core reports and, because proofs
-/// expire in silence, once each heartbeat. Ends with the core, and drops `changes` then.
+/// Publishes the derived leadership on `changes` whenever the core's metrics change, and once per
+/// heartbeat interval because a lease expires without any event. Returns when the core stops,
+/// dropping `changes`.
 pub(crate) async fn observe(
     mut metrics: MetricsWatch,
     contact: std::sync::Arc<Contact>,
@@ -122,5 +123,5 @@ pub(crate) async fn observe(
     changes.send_modify(|last| *last = Leadership { leader: None, is_leader: false, ..*last });
 }
 
-/// The core's report, as it changes.
+/// A receiver that follows the Raft core's metrics.
 pub(crate) type MetricsWatch = openraft::alias::WatchReceiverOf<TypeConfig, CoreMetrics>;

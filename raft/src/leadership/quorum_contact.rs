@@ -1,11 +1,11 @@
-//! For how long this member has known a leader that a quorum follows.
+//! Tracks how long this member has known a leader that is backed by a quorum.
 //!
-//! The leader asks the other members for this time before it changes the membership. Only the
-//! leader hears from all members, and it may be new; so each member tracks its own time.
+//! The leader queries the other members for this duration before it changes the membership. Only
+//! the leader hears from all members, and it may be newly elected, so each member tracks its own
+//! duration.
 //!
-//! Invariant: a restart or a long time without a leader interrupts the contact; an election does
-//! not.
-//! Must not know: who leads, what the answer is good for.
+//! Invariant: a restart or a long period without a leader resets the duration; an election does
+//! not. Must not know: which member is the leader, or how the duration is used.
 
 use std::time::Duration;
 
@@ -17,14 +17,14 @@ use crate::config::Timing;
 /// How many election timeouts may pass without a leader: time for two elections.
 const GAP_MAX_ELECTIONS: u32 = 3;
 
-/// Remembers when the contact began and when there was one last.
+/// Records when the current contact with a leader began and when it was last confirmed.
 #[derive(Default)]
 pub(crate) struct QuorumContact {
     began_and_last: Mutex<Option<(Instant, Instant)>>,
 }
 
 impl QuorumContact {
-    /// Notes that there is a leader now.
+    /// Records that a leader is currently known.
     pub(crate) fn note(&self, timing: Timing) {
         let now = Instant::now();
         let mut contact = self.began_and_last.lock();
@@ -32,7 +32,7 @@ impl QuorumContact {
         *contact = Some((began.unwrap_or(now), now));
     }
 
-    /// How long the contact has lasted; zero when there is none.
+    /// Returns how long the contact with a leader has lasted, or zero if there is no contact.
     pub(crate) fn lasted(&self, timing: Timing) -> Duration {
         let contact = *self.began_and_last.lock();
         let contact = contact.filter(|contact| is_unbroken(*contact, timing));

@@ -1,6 +1,6 @@
-//! Counts the bytes that wait for the log's disk, for backpressure.
+//! Counts the bytes that are waiting to be synced to the log's disk, for backpressure.
 //!
-//! Must not know: what the bytes say, how much is too much.
+//! Must not know: the contents of the bytes, or the limit.
 
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 
@@ -15,22 +15,24 @@ pub struct LogBacklog {
 }
 
 impl LogBacklog {
-    /// Bytes of entries that wait for a sync.
+    /// Returns the total bytes of entries that are waiting for a sync.
     #[must_use]
     pub fn bytes(&self) -> usize {
         self.bytes.load(Ordering::Acquire)
     }
 
-    /// How many groups were synced so far: while this stands still, the disk does.
+    /// Returns the number of syncs so far. If this number stops increasing, the disk is making no
+    /// progress.
     #[must_use]
     pub fn syncs(&self) -> u64 {
         self.syncs.load(Ordering::Acquire)
     }
 
-    /// Waits until less than `bytes_max` wait, or nothing will ever be synced again.
+    /// Waits until fewer than `bytes_max` bytes are unsynced, or the log has stopped for good.
     pub async fn below(&self, bytes_max: usize) {
         loop {
-            // Order: asked for before the look, or a sync in between would not wake this.
+            // Order: register for the notification before checking, or a sync in between would be
+            // missed.
             let synced = self.synced.notified();
             if self.bytes() < bytes_max {
                 return;
@@ -49,7 +51,7 @@ impl LogBacklog {
         self.synced.notify_waiters();
     }
 
-    /// The log has ended.
+    /// Resets the backlog and wakes all waiters when the log stops.
     pub(crate) fn clear(&self) {
         self.bytes.store(0, Ordering::Release);
         self.synced.notify_waiters();

@@ -1,9 +1,9 @@
-//! The only bincode of this room: the vote as a member writes it for itself alone.
+//! Encodes the Raft vote for the member's own log. This is the only use of bincode in this crate.
 //!
-//! Invariants: a version byte leads; the record around it carries the checksum. Never for what
-//! crosses nodes.
+//! Invariants: the encoding starts with a version byte; the enclosing record carries the checksum.
+//! The format is never sent to other nodes.
 //!
-//! Must not know: where the bytes lie.
+//! Must not know: where the bytes are stored.
 
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
@@ -13,7 +13,7 @@ use crate::types::{Vote, vote};
 /// The version of [`VoteRecord`].
 const VOTE_VERSION: u8 = 1;
 
-/// Bytes a decoder may take at most.
+/// The maximum number of bytes that the vote decoder may read.
 const DECODED_BYTES_MAX: usize = 64;
 
 #[derive(Serialize, Deserialize)]
@@ -27,7 +27,7 @@ fn configuration() -> impl bincode::config::Config {
     bincode::config::legacy().with_limit::<DECODED_BYTES_MAX>()
 }
 
-/// A vote's bytes.
+/// Encodes a vote for the log.
 pub(crate) fn encode_vote(vote: &Vote) -> Bytes {
     let record = VoteRecord {
         term: vote.leader_id.term,
@@ -40,7 +40,7 @@ pub(crate) fn encode_vote(vote: &Vote) -> Bytes {
     Bytes::from(bytes)
 }
 
-/// The vote in these bytes; `None` when they are of another version or too short.
+/// Decodes a vote. Returns `None` if the bytes have another version or the wrong length.
 pub(crate) fn decode_vote(bytes: &[u8]) -> Option<Vote> {
     let (&version, body) = bytes.split_first()?;
     if version != VOTE_VERSION {

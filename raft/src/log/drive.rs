@@ -1,4 +1,4 @@
-//! What drives the log: a thread of its own, or a task of the caller's runtime.
+//! Runs the log's write loop, either on a dedicated thread or as a task on the caller's runtime.
 //!
 //! Must not know: what is written.
 
@@ -12,11 +12,11 @@ use super::handle::Driver;
 /// How long the log is idle before it records its last sync.
 const IDLE_AFTER: Duration = Duration::from_millis(50);
 
-/// Upper bounds of the latency buckets: 1 ms doubling 13 times, as etcd's
-/// `etcd_disk_wal_fsync_duration_seconds` has them; one more bucket holds the rest.
+/// The number of sync latency buckets. The upper bounds start at 1 ms and double 13 times, as in
+/// etcd's `etcd_disk_wal_fsync_duration_seconds`; the last bucket is unbounded.
 pub const SYNC_BUCKETS: usize = 15;
 
-/// How long syncs took, as plain numbers.
+/// A histogram of log sync latencies, as plain counters.
 #[derive(Debug, Default)]
 pub struct SyncLatency {
     buckets: [AtomicU64; SYNC_BUCKETS],
@@ -34,13 +34,13 @@ impl SyncLatency {
         self.total_ns.fetch_add(nanoseconds, Ordering::Relaxed);
     }
 
-    /// Syncs per bucket, not cumulative.
+    /// Returns the number of syncs per bucket, not cumulative.
     #[must_use]
     pub fn counts(&self) -> [u64; SYNC_BUCKETS] {
         std::array::from_fn(|bucket| self.buckets[bucket].load(Ordering::Relaxed))
     }
 
-    /// The time all syncs took together.
+    /// Returns the total duration of all syncs.
     #[must_use]
     pub fn total(&self) -> Duration {
         Duration::from_nanos(self.total_ns.load(Ordering::Relaxed))
@@ -70,8 +70,8 @@ pub fn on_thread<E: LogEntry>(
     })
 }
 
-/// How long a sync takes on the caller's runtime. It may change while the log runs, as disks turn
-/// slow. Clones share it.
+/// The simulated duration of a sync on the caller's runtime. It can change while the log runs, to
+/// simulate a disk that slows down. Clones share the value.
 #[derive(Clone, Debug, Default)]
 pub struct SyncTime(Arc<AtomicU64>);
 
@@ -84,7 +84,7 @@ impl From<Duration> for SyncTime {
 }
 
 impl SyncTime {
-    /// Each sync that begins from now on takes so long. *Units*: as fine as a microsecond.
+    /// Sets the duration of all later syncs. *Units*: microsecond precision.
     pub fn set(&self, takes: Duration) {
         let microseconds = u64::try_from(takes.as_micros()).unwrap_or(u64::MAX);
         self.0.store(microseconds, Ordering::Relaxed);
@@ -95,8 +95,8 @@ impl SyncTime {
     }
 }
 
-/// Drives the log on the caller's runtime: each sync takes `sync_takes` of its time, during which
-/// more can queue up. For simulation, where a thread would make runs differ.
+/// Drives the log on the caller's runtime. Each sync takes `sync_takes`, during which more records
+/// can queue up. This is for simulation, where a thread would make runs nondeterministic.
 pub async fn on_runtime<E: LogEntry>(mut driver: Driver<E>, sync_takes: SyncTime) {
     while !driver.is_over() {
         if driver.has_work() {

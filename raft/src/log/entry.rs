@@ -4,23 +4,25 @@
 
 use bytes::Bytes;
 
-/// An entry as the log keeps it: cached as it is, encoded once when it is written.
+/// An entry of the Raft log. The log caches entries unencoded, and encodes each once when writing
+/// it.
 pub trait LogEntry: Clone + Send + Sync + 'static {
-    /// The term of the leader that made it.
+    /// Returns the term of the leader that created the entry.
     fn term(&self) -> u64;
 
-    /// Its index.
+    /// Returns the entry's log index.
     fn index(&self) -> u64;
 
-    /// The number of its bytes on disk.
+    /// Returns the entry's encoded size on disk, in bytes.
     fn encoded_len(&self) -> usize;
 
-    /// Adds its bytes on disk to these.
+    /// Appends the entry's on-disk encoding to `to`.
     fn encode(&self, to: &mut Vec<u8>);
 
-    /// About how many bytes it holds in memory; for the cache's bound.
+    /// Returns the entry's approximate memory size in bytes, for the cache limit.
     fn bytes(&self) -> usize;
 
-    /// The entry these bytes are, or `None` when they are of a release this one does not know.
+    /// Decodes an entry. Returns `None` if the bytes were written by a release with an unknown
+    /// format.
     fn decode(bytes: Bytes) -> Option<Self>;
 }

@@ -1,10 +1,10 @@
-//! Why a log does not open.
+//! The errors that prevent a Raft log from opening.
 //!
-//! Must not know: who shows the error.
+//! Must not know: how the error is displayed.
 
 use std::io;
 
-/// The log cannot be used. None of these is cured by trying again.
+/// An error that makes the Raft log unusable. Retrying does not help.
 #[derive(Debug, thiserror::Error)]
 pub enum LogError {
     /// The disk failed.
@@ -21,12 +21,12 @@ pub enum LogError {
         directory: String,
         /// The segment's file name.
         file: String,
-        /// Where in the file, in bytes.
+        /// The offset of the damage in the file, in bytes.
         offset: u64,
-        /// What is wrong.
+        /// A description of the damage.
         what: String,
     },
-    /// The log is another member's or another cluster's.
+    /// The log belongs to another member or another cluster.
     #[error(
         "raft log in {directory} belongs to member {found_member:x} of cluster {found_cluster:x}, \
          this is member {member:x} of cluster {cluster:x}: check --data-dir, --name and \
@@ -35,16 +35,16 @@ pub enum LogError {
     Foreign {
         /// The log's directory.
         directory: String,
-        /// Whose cluster the log is.
+        /// The cluster ID found in the log.
         found_cluster: u64,
-        /// Whose member the log is.
+        /// The member ID found in the log.
         found_member: u64,
         /// The cluster that was expected.
         cluster: u64,
         /// The member that was expected.
         member: u64,
     },
-    /// A later release wrote it.
+    /// The log was written by a later release, in an unknown format.
     #[error(
         "raft log in {directory} has format {found}; this release reads format {known}: upgrade"
     )]

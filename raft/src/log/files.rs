@@ -1,12 +1,12 @@
-//! The files of a log directory: the seam between the log and a disk.
+//! The file operations of a log directory: the interface between the Raft log and a disk.
 //!
-//! Invariants: a file has its full length from its creation on, so that a sync never has to write a
-//! new length; names are flat. An implementation may lose what was not synced, tear it at any
-//! sector and fail at any call; the log above assumes nothing else. A failed sync is never
-//! repeated: the kernel may have dropped the pages it could not write and report success the second
-//! time.
+//! Invariants: a file has its full length from its creation, so a sync never has to write a new
+//! length; there are no subdirectories. An implementation may lose unsynced data, tear it at any
+//! sector and fail at any call; the log assumes nothing else. A failed sync is never retried,
+//! because the kernel may have dropped the pages that it could not write and report success the
+//! second time.
 //!
-//! Errors of real files name the file and the operation, because operators read them.
+//! Errors from the file system name the file and the operation, because operators read them.
 //!
 //! Must not know: what the bytes mean.
 
@@ -18,19 +18,20 @@ use std::path::{Path, PathBuf};
 
 /// A log directory.
 pub trait LogFiles: Debug + Send + Sync {
-    /// The names of all files, in no order.
+    /// Returns the names of all files, in no particular order.
     fn list(&self) -> io::Result<Vec<String>>;
 
     /// Opens a file for reading and writing.
     fn open(&self, name: &str) -> io::Result<Box<dyn LogFile>>;
 
-    /// Makes a file of `length_bytes` zero bytes.
+    /// Creates a file of `length_bytes` zero bytes.
     ///
-    /// *Durability*: the zeros are on disk when it returns; the name is after
+    /// *Durability*: the zeros are on disk on return; the name is durable after
     /// [`Self::sync_directory`].
     fn create(&self, name: &str, length_bytes: u64) -> io::Result<Box<dyn LogFile>>;
 
-    /// Renames, over an existing file if there is one; durable after [`Self::sync_directory`].
+    /// Renames a file, replacing any existing file. The rename is durable after
+    /// [`Self::sync_directory`].
     fn rename(&self, from: &str, to: &str) -> io::Result<()>;
 
     /// Removes a file; durable after [`Self::sync_directory`].
@@ -39,7 +40,7 @@ pub trait LogFiles: Debug + Send + Sync {
     /// Makes creations, renames and removals durable.
     fn sync_directory(&self) -> io::Result<()>;
 
-    /// The whole content of a small file; `None` when there is no such file.
+    /// Returns the whole content of a small file, or `None` if the file does not exist.
     fn read_file(&self, name: &str) -> io::Result<Option<Vec<u8>>>;
 
     /// Replaces a small file atomically.
@@ -47,13 +48,13 @@ pub trait LogFiles: Debug + Send + Sync {
     /// *Durability*: on return.
     fn write_file(&self, name: &str, content: &[u8]) -> io::Result<()>;
 
-    /// The directory in words, for messages to people.
+    /// Returns a description of the directory, for error and log messages.
     fn describe(&self) -> String;
 }
 
 /// One file of a log directory.
 pub trait LogFile: Debug + Send + Sync {
-    /// The file's length in bytes.
+    /// Returns the file's length in bytes.
     fn length_bytes(&self) -> io::Result<u64>;
 
     /// Fills `buffer` from `offset`; an end of file before that is an error.
@@ -66,28 +67,30 @@ pub trait LogFile: Debug + Send + Sync {
     fn sync(&self) -> io::Result<()>;
 }
 
-/// A directory of the file system, locked against a second process while this value lives.
+/// A log directory on the file system, locked against other processes while this value exists.
 #[derive(Debug)]
 pub struct RealLogFiles {
     directory: PathBuf,
-    /// Held for its lock.
+    /// The file that is kept open to hold the directory lock.
     _lock: File,
 }
 
 const LOCK_NAME: &str = "LOCK";
 
-/// What is written at a time when a file is filled with zeros: a page of the kernel's cache. It
-/// keeps what one write brought as one piece, and a later write of a few bytes makes all of its
-/// piece dirty: that is what counts as written, and what writers are held up for.
+/// One page of zeros, the unit in which a new file is filled. The kernel caches the data of one
+/// write as one unit, and a later write of a few bytes dirties the whole unit. The whole unit then
+/// counts as written and towards write throttling.
 pub(super) static ZEROS: [u8; 4096] = [0; 4096];
 
 impl RealLogFiles {
-    /// Makes the directory if need be and locks it.
+    /// Creates the directory if necessary and locks it.
     ///
-    /// *Errors*: `WouldBlock` when another process holds it; everything else is the file system's.
+    /// *Errors*: `WouldBlock` if another process holds the lock; all other errors come from the
+    /// file system.
     pub fn open(directory: &Path) -> io::Result<Self> {
         std::fs::create_dir_all(directory)?;
-        // The directory's own name must outlive a power cut as its files do.
+        // Sync the parent, so that the directory's own entry survives a power failure like its
+        // files.
         if let Some(parent) = directory.canonicalize()?.parent() {
             File::open(parent)?.sync_all()?;
         }
@@ -117,7 +120,8 @@ impl RealLogFiles {
     }
 }
 
-/// Says which file it was, and what was tried with it ("open", "sync"); the kind stays.
+/// Adds the file path and the attempted operation ("open", "sync") to an I/O error, keeping the
+/// error kind.
 fn context<'a>(action: &'a str, path: &'a Path) -> impl FnOnce(io::Error) -> io::Error + 'a {
     move |error| io::Error::new(error.kind(), format!("{}: {action}: {error}", path.display()))
 }
@@ -139,7 +143,8 @@ impl LogFiles for RealLogFiles {
     fn open(&self, name: &str) -> io::Result<Box<dyn LogFile>> {
         let path = self.path(name);
         let file = OpenOptions::new().read(true).write(true).open(&path);
-        // An offline tool may have no right to write; the log itself fails at its first write then.
+        // An offline tool may lack write permission, so fall back to read-only. A running log then
+        // fails at its first write.
         let file = file.or_else(|error| match error.kind() {
             io::ErrorKind::PermissionDenied => File::open(&path),
             _ => Err(error),

@@ -1,4 +1,4 @@
-//! The bytes of a segment: its header, groups, and records; pure, in both directions.
+//! Encodes and decodes the on-disk format of a log segment: its header, groups and records.
 //!
 //! ```text
 //! segment   0        512                                            length
@@ -22,9 +22,9 @@
 //! ```
 //!
 //! Invariants: a group is valid only with its own segment's number, the expected sequence and the
-//! chain of the group before, so that a recycled segment's stale groups are never read as new ones.
-//! A header can be checked on its own, so that a later group is found beyond a damaged one.
-//! Decoding any bytes returns; it never panics.
+//! previous group's checksum, so that a recycled segment's stale groups are never read as new ones.
+//! A header can be checked on its own, so that a later group can be found beyond a damaged one.
+//! Decoding never panics, whatever the input.
 //!
 //! Must not know: files, Raft's rules.
 
@@ -32,10 +32,10 @@ use bytes::Bytes;
 
 use crate::limits::LOG_INDEX_MAX;
 
-/// What a group is aligned to, and the room of the segment header, in bytes.
+/// The alignment of groups and the space reserved for the segment header, in bytes.
 pub(crate) const ALIGNMENT_BYTES: usize = 512;
 
-/// The release of the format; a higher one is refused.
+/// The version of the log format. A higher version is rejected.
 pub(crate) const FORMAT: u32 = 1;
 
 pub(super) const SEGMENT_MAGIC: [u8; 8] = *b"ENGRLOG\x01";
@@ -52,7 +52,7 @@ pub(crate) const GROUP_HEADER_BYTES: usize = 48;
 /// A record's length in bytes without its payload.
 pub(crate) const RECORD_HEADER_BYTES: usize = 9;
 
-/// Whose log it is.
+/// The cluster and member that a log belongs to.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct LogOwner {
     /// The cluster's id.
@@ -73,11 +73,11 @@ pub(crate) struct SegmentHeader {
 /// Why a segment header is invalid.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum BadSegment {
-    /// All zeros: the segment was made and never begun.
+    /// The header is all zeros: the segment was created but never started.
     Blank,
     /// The checksum or the magic is wrong.
     Damaged,
-    /// A later release wrote it.
+    /// The segment was written by a later release, with this format version.
     Format(u32),
 }
 
@@ -99,7 +99,7 @@ impl SegmentHeader {
     }
 
     pub(crate) fn decode(bytes: &[u8]) -> Result<Self, BadSegment> {
-        // Also a file that is too short: its making was interrupted.
+        // A file that is too short also counts as blank, because its creation was interrupted.
         if bytes.iter().take(SEGMENT_HEADER_BYTES).all(|byte| *byte == 0) {
             return Err(BadSegment::Blank);
         }
@@ -111,7 +111,7 @@ impl SegmentHeader {
         if format != FORMAT {
             return Err(BadSegment::Format(format));
         }
-        // Both count from 1.
+        // Segment numbers and group sequences both start at 1.
         let [number, first_sequence] = [u64_at(header, 32), u64_at(header, 40)];
         if [number, first_sequence].iter().any(|counted| !(1..=NUMBER_MAX).contains(counted)) {
             return Err(BadSegment::Damaged);
@@ -131,16 +131,17 @@ pub(crate) struct GroupHeader {
     pub(crate) body_bytes: u32,
     pub(crate) segment: u64,
     pub(crate) sequence: u64,
-    /// The last group that was synced when this one was written, or 0.
+    /// The sequence of the last group that was synced when this group was written, or 0.
     pub(crate) synced_sequence: u64,
     pub(crate) chain: u32,
     body_crc: u32,
-    /// The header's own checksum: the next group's chain.
+    /// The header's own checksum, which the next group stores as its `chain`.
     pub(crate) crc: u32,
 }
 
 impl GroupHeader {
-    /// The header at the start of `bytes`, if there is a whole one; the body is not looked at.
+    /// Decodes the group header at the start of `bytes`, if it is complete and valid. The body is
+    /// not checked.
     pub(crate) fn decode(bytes: &[u8]) -> Option<Self> {
         let header = bytes.get(..GROUP_HEADER_BYTES)?;
         let crc = u32_at(header, 44);
@@ -158,19 +159,19 @@ impl GroupHeader {
         })
     }
 
-    /// Whether this is the body that was written with the header.
+    /// Returns whether `body` matches the length and checksum in this header.
     pub(crate) fn owns(&self, body: &[u8]) -> bool {
         body.len() as u64 == u64::from(self.body_bytes) && crc32c::crc32c(body) == self.body_crc
     }
 
-    /// The group's length in its segment, with its padding.
+    /// Returns the group's length in its segment, including padding.
     pub(crate) fn stride_bytes(&self) -> u64 {
         let whole = GROUP_HEADER_BYTES as u64 + u64::from(self.body_bytes);
         whole.next_multiple_of(ALIGNMENT_BYTES as u64)
     }
 }
 
-/// A group being built: room for the header, then records.
+/// A group under construction: space for the header, followed by records.
 #[derive(Debug)]
 pub(crate) struct GroupBuilder {
     bytes: Vec<u8>,
@@ -181,7 +182,7 @@ impl GroupBuilder {
         Self::with_room(0)
     }
 
-    /// A group that will have records of about `bytes` without growing.
+    /// Creates a group with preallocated capacity for about `bytes` of records.
     pub(crate) fn with_room(bytes: usize) -> Self {
         let mut group = Vec::with_capacity(GROUP_HEADER_BYTES + bytes + ALIGNMENT_BYTES);
         group.resize(GROUP_HEADER_BYTES, 0);
@@ -192,7 +193,7 @@ impl GroupBuilder {
         self.bytes.len() == GROUP_HEADER_BYTES
     }
 
-    /// The group's length with one more record of `payload_bytes`, padded.
+    /// Returns the padded length that the group would have with one more record of `payload_bytes`.
     pub(crate) fn stride_with(&self, payload_bytes: usize) -> u64 {
         let whole = self.bytes.len() + RECORD_HEADER_BYTES + payload_bytes;
         whole.next_multiple_of(ALIGNMENT_BYTES) as u64
@@ -203,8 +204,8 @@ impl GroupBuilder {
         self.push_with(kind, |bytes| bytes.extend_from_slice(payload)).0
     }
 
-    /// Adds a record whose payload is what `write` adds; returns where the record begins within the
-    /// group, and the payload's length.
+    /// Adds a record whose payload `write` appends. Returns the record's offset within the group
+    /// and the payload's length.
     pub(crate) fn push_with(
         &mut self,
         kind: RecordKind,
@@ -246,19 +247,19 @@ impl GroupBuilder {
     }
 }
 
-/// What a record is about.
+/// The type of a log record.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 #[repr(u8)]
 pub enum RecordKind {
     /// An entry: term u64, index u64, then the message `log.Entry`.
     Entry = 1,
-    /// A vote, in the codec's form.
+    /// A Raft vote, as encoded by the `codec` module.
     Vote = 2,
     /// The committed log id: term u64, index u64.
     Committed = 3,
     /// Drops the entries after an index: the last index kept, u64; 0 drops all.
     Truncate = 4,
-    /// Entries up to a log id are given up: term u64, index u64.
+    /// Purges the entries up to a log ID: term u64, index u64.
     Purge = 5,
 }
 
@@ -280,11 +281,12 @@ impl RecordKind {
 pub(crate) struct Record {
     pub(crate) kind: RecordKind,
     pub(crate) payload: Bytes,
-    /// Where it begins within the body.
+    /// The record's offset within the group's body.
     pub(crate) at: usize,
 }
 
-/// The record at `at` in the body; `None` if it is incomplete or corrupt.
+/// Decodes the record at offset `at` of a group's body. Returns `None` if the record is incomplete
+/// or corrupt.
 pub(crate) fn record_at(body: &Bytes, at: usize) -> Option<Record> {
     let header = body.get(at..at.checked_add(RECORD_HEADER_BYTES)?)?;
     let length = usize::try_from(u32_at(header, 0)).ok()?;
@@ -296,7 +298,8 @@ pub(crate) fn record_at(body: &Bytes, at: usize) -> Option<Record> {
     Some(Record { kind, payload, at })
 }
 
-/// All records of a body; `None` if one is corrupt or has an unknown kind.
+/// Decodes all records of a group's body. Returns `None` if a record is corrupt or has an unknown
+/// kind.
 pub(crate) fn records(body: &Bytes) -> Option<Vec<Record>> {
     let (mut at, mut records) = (0, Vec::new());
     while at < body.len() {
@@ -314,7 +317,7 @@ pub(super) fn record_crc(kind: u8, payload: &[u8]) -> u32 {
 /// The length of a term and an index in a record, in bytes.
 pub(crate) const POSITION_BYTES: usize = 16;
 
-/// Term and index as records carry them.
+/// Encodes a term and an index for a record.
 pub(crate) fn position_bytes(term: u64, index: u64) -> [u8; POSITION_BYTES] {
     let mut bytes = [0; POSITION_BYTES];
     bytes[..8].copy_from_slice(&term.to_le_bytes());
@@ -322,7 +325,7 @@ pub(crate) fn position_bytes(term: u64, index: u64) -> [u8; POSITION_BYTES] {
     bytes
 }
 
-/// The term and index at the start of a payload.
+/// Decodes the term and index at the start of a payload.
 pub(crate) fn position_of(payload: &[u8]) -> Option<(u64, u64)> {
     (payload.len() >= POSITION_BYTES).then(|| (u64_at(payload, 0), u64_at(payload, 8)))
 }
@@ -335,12 +338,12 @@ pub(super) fn u64_at(bytes: &[u8], at: usize) -> u64 {
     u64::from_le_bytes(bytes[at..at + 8].try_into().expect("eight bytes are eight bytes"))
 }
 
-/// The name of the segment file with this number.
+/// Returns the name of the segment file with this number.
 pub(crate) fn segment_name(number: u64) -> String {
     format!("{number:016x}.log")
 }
 
-/// The number in a segment file's name.
+/// Parses the segment number from a segment's file name.
 pub(crate) fn segment_number(name: &str) -> Option<u64> {
     let digits = name.strip_suffix(".log").filter(|digits| digits.len() == 16)?;
     u64::from_str_radix(digits, 16).ok()

@@ -1,14 +1,15 @@
-//! The fuzzing entry point: no input may cause a panic.
+//! The fuzzing entry point for the Raft log: no input may cause a panic.
 //!
-//! An input's first byte says what the rest is: a segment; a segment whose checksums are put right
-//! here, since no fuzzer guesses them; or records that are laid out here in groups and segments,
-//! since no fuzzer keeps lengths right while it cuts.
+//! The first input byte selects how the rest is used: as a raw segment; as a segment whose
+//! checksums are corrected here, because a fuzzer cannot guess them; or as records that are
+//! arranged here into groups and segments, because a fuzzer's mutations do not preserve length
+//! fields.
 //!
 //! ```text
-//! laid out  kind u8, length u16, data; again and again
-//! kind 0    the group ends     data: its synced sequence u64, its sequence u64; as due if missing
-//! kind 6    the segment ends   also one without groups
-//! kind 7    what comes next    data: the segment's number u64, the group's sequence u64
+//! input     kind u8, length u16, data; repeated
+//! kind 0    ends the group     data: its synced sequence u64, its sequence u64; both optional
+//! kind 6    ends the segment   even a segment without groups
+//! kind 7    sets next numbers  data: the segment's number u64, the group's sequence u64
 //! other     a record of this kind with this payload
 //! ```
 
@@ -30,23 +31,24 @@ use super::seal::seal;
 use super::state::LogPosition;
 use crate::types::{Entry, Payload, log_id, vote};
 
-/// Whose log the inputs must be.
+/// The owner that the logs in fuzz inputs must have.
 pub const FUZZ_OWNER: LogOwner = LogOwner { cluster_id: 7, member_id: 9 };
-/// Small segments, so that what is appended begins new ones; almost no cache, so that entries are
-/// read from the files.
+/// The log limits for fuzzing: small segments, so that appends start new segments, and almost no
+/// cache, so that entries are read from the files.
 const LIMITS: LogLimits =
     LogLimits { segment_bytes: 8 * 1024, cached_bytes_max: 200, unsynced_bytes_max: 1 << 20 };
-/// *Units*: bytes of all files that an input is laid out as: a group takes three, and fills 512.
+/// The maximum total size of the files built from one input. Three input bytes can produce a group
+/// of 512 bytes. *Units*: bytes.
 const LAID_OUT_BYTES_MAX: usize = 256 * 1024;
 
-/// *Units*: bytes of zeros after a segment's groups: it is written ahead of them.
+/// The zero padding after a segment's groups, because segments are preallocated. *Units*: bytes.
 const AHEAD_BYTES: usize = 2 * ALIGNMENT_BYTES;
 
 const GROUP_ENDS: u8 = 0;
 const SEGMENT_ENDS: u8 = 6;
 const NUMBERS: u8 = 7;
 
-/// Opens a log of the bytes, looks at all of it, and goes on with it.
+/// Opens a log built from the fuzz input, reads all of it, and then appends to it.
 pub fn fuzz_read(data: &[u8]) {
     let Some((how, rest)) = data.split_first() else { return };
     let segments = match how % 3 {
@@ -102,7 +104,7 @@ fn open(files: &MemoryLogFiles) -> Result<OpenLog, LogError> {
     Log::open(Arc::new(files.clone()), FUZZ_OWNER, LIMITS)
 }
 
-/// Everything that can be read from a log.
+/// The complete readable contents of a log.
 #[derive(PartialEq)]
 struct Contents {
     vote: Option<Vec<u8>>,
@@ -135,7 +137,7 @@ impl Contents {
     }
 }
 
-/// Numbers and bytes of the segments that an input describes.
+/// Builds the segments that a fuzz input describes, and returns the number and bytes of each.
 fn laid_out(mut rest: &[u8]) -> Vec<(u64, Vec<u8>)> {
     let mut layout = Layout { number: 1, sequence: 1, ..Layout::default() };
     while let [kind, low, high, more @ ..] = rest
@@ -160,15 +162,16 @@ fn laid_out(mut rest: &[u8]) -> Vec<(u64, Vec<u8>)> {
     layout.segments
 }
 
-/// What is laid out so far.
+/// The segments built so far from a fuzz input.
 #[derive(Default)]
 struct Layout {
     segments: Vec<(u64, Vec<u8>)>,
-    /// *Units*: bytes of those segments and of what comes into the next one.
+    /// The total size of the finished segments and the segment being built. *Units*: bytes.
     bytes: usize,
     number: u64,
     sequence: u64,
-    /// `None` before the first segment, which goes on with what it likes.
+    /// The checksum that the next segment must continue from. `None` before the first segment,
+    /// which may start with any value.
     chain: Option<u32>,
     segment: Vec<u8>,
     body: Vec<u8>,
@@ -194,7 +197,7 @@ impl Layout {
         for field in [self.number, sequence, synced] {
             segment.extend(field.to_le_bytes());
         }
-        // Chain and checksums come when the segment is sealed.
+        // The chain and the checksums are filled in when the segment is sealed.
         segment.extend([0; GROUP_HEADER_BYTES - 32]);
         segment.append(&mut self.body);
         segment.resize(segment.len().next_multiple_of(ALIGNMENT_BYTES), 0);
@@ -233,13 +236,13 @@ mod tests {
     use super::super::format::{RecordKind, position_bytes};
     use super::*;
 
-    /// A part of what is laid out.
+    /// Encodes one element of a structured fuzz input.
     fn part(kind: u8, data: &[u8]) -> Vec<u8> {
         let length = u16::try_from(data.len()).expect("short").to_le_bytes();
         [&[kind][..], &length, data].concat()
     }
 
-    /// Opens what is laid out.
+    /// Opens the log that a structured fuzz input describes.
     fn opened(parts: &[u8]) -> Result<OpenLog, LogError> {
         let files = MemoryLogFiles::new();
         for (number, segment) in laid_out(parts) {

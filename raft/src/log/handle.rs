@@ -1,9 +1,9 @@
-//! The log as the rest of the room sees it: appends that wait for one sync together, and reads.
+//! The Raft log's interface for the rest of this crate: reads, and appends that share one sync
+//! (group commit).
 //!
-//! Invariants: what was appended is readable at once; callbacks are called in the order of the
-//! appends, after the sync that covers them; votes and entries go through one queue, so that none
-//! overtakes another. The first disk error is final: every later call gets it, and nothing is
-//! synced again.
+//! Invariants: an appended entry is readable immediately; callbacks run in append order, after the
+//! sync that covers them; votes and entries go through one queue, so they are never reordered. The
+//! first disk error is final: every later call returns it, and nothing is synced again.
 //!
 //! Must not know: the consensus library.
 
@@ -24,18 +24,18 @@ use super::state::{EntryLocation, LogPosition, LogState, RecordLocation};
 use super::wake::Wake;
 use super::writer::{LogWriter, PendingRecord};
 
-/// Called once, when what it belongs to is durable or never will be.
+/// A callback that runs once, when its write has become durable or has failed for good.
 pub type SyncCallback = Box<dyn FnOnce(io::Result<()>) + Send>;
 
-/// Sizes of a log.
+/// The size limits of a log.
 #[derive(Debug, Clone, Copy)]
 pub struct LogLimits {
     /// Length of a segment file in bytes.
     pub segment_bytes: u64,
-    /// Entries kept in memory, in bytes; older ones are read from the files.
+    /// The maximum bytes of entries cached in memory. Older entries are read from the files.
     pub cached_bytes_max: usize,
-    /// The unsynced bytes at which a leader stops accepting commands. Followers can commit without
-    /// this disk, so nothing else limits them.
+    /// The number of unsynced bytes at which a leader stops accepting commands. Followers can
+    /// commit without the leader's disk, so nothing else limits this backlog.
     pub unsynced_bytes_max: usize,
 }
 
@@ -45,7 +45,7 @@ impl Default for LogLimits {
     }
 }
 
-/// A log that is open. Clones share it.
+/// An open Raft log. Clones share the log.
 pub struct Log<E> {
     shared: Arc<SharedLog<E>>,
 }
@@ -60,7 +60,8 @@ struct SharedLog<E> {
     files: Arc<dyn LogFiles>,
     front: Mutex<Front<E>>,
     wake: Wake,
-    /// Open segments by number, for reads; forgotten when the segment is given up.
+    /// The segment files open for reading, by number. An entry is removed when its segment is
+    /// purged.
     readers: Mutex<HashMap<u64, Arc<dyn LogFile>>>,
     backlog: LogBacklog,
 }
@@ -70,7 +71,7 @@ struct Front<E> {
     queue: Vec<PendingRecord<E>>,
     /// When the oldest record in `queue` was queued.
     queued_since: Option<Instant>,
-    /// The same for the records that the driver has taken and not yet synced.
+    /// When the oldest record that the driver has taken but not yet synced was queued.
     writing_since: Option<Instant>,
     /// Whether the commit position still has to be recorded.
     owes_commit: bool,
@@ -79,7 +80,7 @@ struct Front<E> {
     closing: bool,
 }
 
-/// The writing half, owned by the thread or task that drives the log.
+/// The writing half of the log, owned by the thread or task that drives it.
 pub struct Driver<E> {
     shared: Arc<SharedLog<E>>,
     writer: LogWriter,
@@ -156,8 +157,8 @@ impl<E: LogEntry> Log<E> {
         self.queue(PendingRecord::Vote(vote.clone()), Some(done), |state| state.vote = Some(vote))
     }
 
-    /// Notes what is committed; written with whatever comes next or when idle, with no sync of its
-    /// own.
+    /// Records the commit position. It is written with the next write or when the log is idle,
+    /// without a sync of its own.
     pub fn save_committed(&self, at: LogPosition) -> io::Result<()> {
         let mut front = self.shared.front();
         front.check()?;
@@ -172,17 +173,19 @@ impl<E: LogEntry> Log<E> {
         self.queue(PendingRecord::Truncate(keep), None, |state| state.truncate_after(last))
     }
 
-    /// Gives up the entries up to and with `upto`; their segments are used again.
+    /// Purges the entries up to and including `upto`. Their segments are reused.
     pub fn purge(&self, upto: LogPosition) -> io::Result<()> {
         self.queue(PendingRecord::Purge(upto), None, |state| state.purge(upto))
     }
 
-    /// Drops what contradicts a state that is applied up to and with `applied`; true if it did.
+    /// Drops the log if it conflicts with a state that is applied up to and including `applied`.
+    /// Returns whether it did.
     ///
-    /// A state may be flushed further than the log is synced: an entry is applied once *others*
-    /// hold it durably. After a crash the log can then end in entries of an older leader that the
-    /// state has overruled. One of another term at the applied index proves that it and all after
-    /// it were never committed, and it is not known where before it they begin: all of them go.
+    /// The state may be flushed further than the log is synced, because an entry is applied once
+    /// *other* members hold it durably. After a crash, the log can then end in entries of an older
+    /// leader that the state has superseded. An entry with a different term at the applied index
+    /// proves that this entry and all later ones were never committed. The start of the conflict is
+    /// unknown, so all entries are dropped.
     pub fn drop_overruled(&self, applied: LogPosition) -> io::Result<bool> {
         let term = self.shared.front().state.term_at(applied.index);
         if term.is_none_or(|term| term == applied.term) {
@@ -209,53 +212,54 @@ impl<E: LogEntry> Log<E> {
         Ok(())
     }
 
-    /// The saved vote.
+    /// Returns the saved vote.
     #[must_use]
     pub fn vote(&self) -> Option<Bytes> {
         self.shared.front().state.vote.clone()
     }
 
-    /// What was last noted as committed.
+    /// Returns the last recorded commit position.
     #[must_use]
     pub fn committed(&self) -> Option<LogPosition> {
         self.shared.front().state.committed
     }
 
-    /// The index of the first entry that is kept.
+    /// Returns the index of the first entry that is kept.
     #[must_use]
     pub fn first_index(&self) -> u64 {
         self.shared.front().state.first_index()
     }
 
-    /// The purged and the last log id.
+    /// Returns the last purged log ID and the last log ID.
     #[must_use]
     pub fn ends(&self) -> (Option<LogPosition>, Option<LogPosition>) {
         let front = self.shared.front();
         (front.state.purged, front.state.last())
     }
 
-    /// Entries from `from` to before `to`: as many as there are, and as fit into `bytes_max`, but
-    /// at least one.
+    /// Reads the available entries in `from..to`, limited to `bytes_max` in total but always
+    /// including the first.
     ///
-    /// *Errors*: `InvalidData` when a record on disk is not sound.
+    /// *Errors*: `InvalidData` if a record on disk is corrupt.
     pub fn read(&self, from: u64, to: u64, bytes_max: usize) -> io::Result<Vec<E>> {
         self.gather((from, to), bytes_max, |place, index| match self.read_placed(place, index) {
             Ok(entry) => Ok(Some(entry)),
             Err(error) if self.is_at(index, place) => Err(error),
-            // Purged or overruled while it was read: the file may hold another one by now.
+            // The entry was purged or truncated during the read, so the file may hold a different
+            // entry.
             Err(_) => Ok(None),
         })
     }
 
-    /// Reads as [`Self::read`] does, but only from memory. *Shape*: `None` when one of the entries
-    /// must be read from a file.
+    /// Reads entries like [`Self::read`], but only from memory. *Shape*: `None` if any of the
+    /// entries must be read from a file.
     #[must_use]
     pub fn read_cached(&self, from: u64, to: u64, bytes_max: usize) -> Option<Vec<E>> {
         self.gather((from, to), bytes_max, |_, _| Err(())).ok()
     }
 
-    /// The entries of a range, up to the first that is missing; `from_disk` reads what memory has
-    /// given up.
+    /// Collects the entries of a range, up to the first missing entry. `from_disk` reads entries
+    /// that were evicted from the cache.
     fn gather<F>(
         &self,
         (from, to): (u64, u64),
@@ -300,7 +304,7 @@ impl<E: LogEntry> Log<E> {
         read_entry(&*file, place, index)
     }
 
-    /// What waits for the disk.
+    /// Returns the counter of bytes that are waiting to be synced.
     pub fn backlog(&self) -> &LogBacklog {
         &self.shared.backlog
     }
@@ -311,7 +315,7 @@ impl<E: LogEntry> Log<E> {
         front.writing_since.or(front.queued_since)
     }
 
-    /// Ends the log: what is queued is written and synced, then the driver returns.
+    /// Closes the log. The driver writes and syncs the queued records, then returns.
     pub fn close(&self) {
         self.shared.front().closing = true;
         self.shared.wake.notify();
@@ -338,7 +342,7 @@ impl<E> Front<E> {
         }
     }
 
-    /// A record of the commit position, unless it is already recorded.
+    /// Returns a record of the commit position, unless that position is already recorded.
     fn take_commit(&mut self) -> Option<PendingRecord<E>> {
         let committed = self.state.committed.filter(|_| std::mem::take(&mut self.owes_commit));
         committed.map(PendingRecord::Committed)
@@ -346,25 +350,25 @@ impl<E> Front<E> {
 }
 
 impl<E: LogEntry> Driver<E> {
-    /// What wakes the driver.
+    /// Returns the signal that wakes the driver.
     pub(crate) fn wake(&self) -> &Wake {
         &self.shared.wake
     }
 
-    /// Whether something waits to be written.
+    /// Returns whether any records are waiting to be written.
     pub(crate) fn has_work(&self) -> bool {
         !self.shared.front().queue.is_empty()
     }
 
-    /// Whether the log was closed and everything is written.
+    /// Returns whether the log has failed, or is closed with all records written.
     pub(crate) fn is_over(&self) -> bool {
         let front = self.shared.front();
         (front.closing && front.queue.is_empty()) || front.failed.is_some()
     }
 
-    /// Writes and syncs everything that waits, then calls back; true if there was a sync.
+    /// Writes and syncs all queued records, then runs their callbacks. Returns whether it synced.
     ///
-    /// *Errors*: none; a disk error is handed to every caller, now and later.
+    /// *Errors*: none; a disk error is passed to all current and later callers.
     pub(crate) fn step(&mut self, sync_timer: impl FnOnce(&mut dyn FnMut())) -> bool {
         let queue = {
             let mut front = self.shared.front();
@@ -422,25 +426,26 @@ impl<E: LogEntry> Driver<E> {
         self.give_up(&text);
     }
 
-    /// One step without a clock, for driving a log manually.
+    /// Runs one write step without timing the sync, for driving a log manually.
     pub fn step_untimed(&mut self) {
         self.step(|sync| sync());
     }
 
-    /// The driver's idle work, for callers that drive a log manually.
+    /// Runs the driver's idle work if nothing is queued, for driving a log manually.
     pub fn tell_when_idle(&mut self) {
         if !self.has_work() {
             self.idle();
         }
     }
 
-    /// While idle: records the last sync and commit, and creates the next segment's file.
+    /// Does the idle work: records the last sync and commit, and creates the next segment's file.
     pub(crate) fn idle(&mut self) {
         let outcome = self.mark().and_then(|()| self.writer.prepare_spare());
         self.check(outcome);
     }
 
-    /// As [`Self::idle`], with the next segment's file made by a thread of its own.
+    /// Does the idle work like [`Self::idle`], but leaves creating the next segment's file to a
+    /// background thread.
     pub(crate) fn idle_aside(&mut self) {
         let outcome = self.mark();
         self.check(outcome);
@@ -449,13 +454,13 @@ impl<E: LogEntry> Driver<E> {
     fn mark(&mut self) -> io::Result<()> {
         let commit = self.shared.front().take_commit();
         match commit {
-            // Every group records the last sync.
+            // Every group records the last sync, so writing the commit record is enough.
             Some(commit) => self.writer.write(&[commit]).map(drop),
             None => self.writer.mark(),
         }
     }
 
-    /// Sees to it that the next segment's file is made before it is needed, by a thread of its own.
+    /// Ensures that a background thread creates the next segment's file before it is needed.
     pub(crate) fn keep_spare_aside(&mut self) {
         let outcome = self.writer.prepare_spare_aside();
         self.check(outcome);
@@ -467,12 +472,12 @@ impl<E: LogEntry> Driver<E> {
         }
     }
 
-    /// Whether [`Self::idle`] has a sync or a commit to record.
+    /// Returns whether [`Self::idle`] has a sync or a commit to record.
     pub(crate) fn owes_mark(&self) -> bool {
         self.writer.owes_mark() || self.shared.front().owes_commit
     }
 
-    /// The clean end: the last sync and commit are recorded, and that is synced too.
+    /// Shuts the log down cleanly: records the last sync and commit, and syncs that record too.
     pub(crate) fn finish(&mut self) {
         if self.shared.front().failed.is_some() {
             return;

@@ -14,37 +14,37 @@ use super::format::{Record, RecordKind, position_of};
 use super::recover::{TornTail, recover};
 use super::state::LogPosition;
 
-/// One record as it lies in the log.
+/// A description of one record in the log's files.
 #[derive(Debug, Clone)]
 pub struct InspectedRecord {
     /// The segment's file name.
     pub file: String,
     /// Where the record begins in the file, in bytes.
     pub offset: u64,
-    /// What it is about.
+    /// The record's type.
     pub kind: RecordKind,
     /// Term and index, for the kinds that have them.
     pub position: Option<LogPosition>,
-    /// Its payload's length in bytes.
+    /// The length of the record's payload, in bytes.
     pub payload_bytes: usize,
 }
 
-/// What a log holds, in numbers.
+/// A summary of a log's contents.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct LogReport {
-    /// Sound records.
+    /// The number of valid records.
     pub records: u64,
     /// The index of the first entry and one past the last.
     pub entries: std::ops::Range<u64>,
-    /// What was purged.
+    /// The position up to which the log was purged.
     pub purged: Option<LogPosition>,
-    /// What was last noted as committed.
+    /// The last recorded commit position.
     pub committed: Option<LogPosition>,
     /// A torn last write: it will be dropped when the member starts.
     pub torn: Option<TornTail>,
 }
 
-/// Entries are not kept: only their places are looked at.
+/// A placeholder entry type. Inspection needs only the locations of entries, not their contents.
 #[derive(Clone)]
 struct Opaque;
 
@@ -72,9 +72,10 @@ impl LogEntry for Opaque {
     }
 }
 
-/// Shows every sound record to `visit`, oldest first.
+/// Calls `visit` for every valid record, oldest first.
 ///
-/// *Errors*: damage, after the records before it were shown; a running member's log may look torn.
+/// *Errors*: the log is damaged; the records before the damage have been visited. A running
+/// member's log may look torn.
 pub fn inspect(
     directory: &Path,
     visit: impl FnMut(InspectedRecord),
@@ -82,7 +83,7 @@ pub fn inspect(
     inspect_files(&RealLogFiles::open_read_only(directory)?, visit)
 }
 
-/// [`inspect`] for files wherever they are.
+/// Runs [`inspect`] on any implementation of the log's files.
 pub fn inspect_files(
     files: &dyn LogFiles,
     mut visit: impl FnMut(InspectedRecord),
@@ -112,14 +113,14 @@ pub fn inspect_files(
     })
 }
 
-/// The term of the last vote; `None` when there is none that can be read.
+/// Returns the term of the last vote, or `None` if the log has no readable vote.
 pub fn voted_term(files: &dyn LogFiles) -> Result<Option<u64>, LogError> {
     let recovered = recover::<Opaque>(files, None, 0, &mut |_, _, _| ())?;
     let vote = recovered.state.vote.as_ref().and_then(|vote| decode_vote(vote));
     Ok(vote.map(|vote| vote.leader_id.term))
 }
 
-/// Checks every checksum and the chain.
+/// Verifies every checksum of a log and the checksum chain between its groups.
 pub fn verify(directory: &Path) -> Result<LogReport, LogError> {
     inspect(directory, |_| ())
 }

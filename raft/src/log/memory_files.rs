@@ -1,8 +1,9 @@
-//! Log files in memory that fail as disks do: for simulation and tests.
+//! In-memory log files that fail like real disks, for simulation and tests.
 //!
-//! Invariants: a crash keeps every synced byte; each sector written since the last sync is kept or
-//! lost by the seed, on its own; names follow the directory's last sync. Errors come at the call
-//! they were ordered for and ever after: a disk that failed once is not trusted again.
+//! Invariants: a crash keeps every synced byte; each sector written since the last sync is
+//! independently kept or lost, depending on the seed; file names revert to the directory's last
+//! sync. An injected error occurs at the scheduled call and at all later calls, because a disk that
+//! failed once is not trusted again.
 //!
 //! Must not know: what the bytes mean.
 
@@ -12,7 +13,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use super::files::{LogFile, LogFiles};
 
-/// What a disk writes whole or not at all, in bytes.
+/// The size of a sector, which a disk writes atomically, in bytes.
 const SECTOR_BYTES: usize = 512;
 
 /// A directory that outlives the log that uses it, as a disk outlives a process. Clones share it.
@@ -24,7 +25,7 @@ pub struct MemoryLogFiles {
 #[derive(Debug, Default, Clone)]
 struct MemoryDisk {
     names: BTreeMap<String, u64>,
-    /// The names as the directory's last sync left them.
+    /// The file names as of the directory's last sync.
     synced_names: BTreeMap<String, u64>,
     contents: BTreeMap<u64, Content>,
     next_content: u64,
@@ -35,22 +36,22 @@ struct MemoryDisk {
 #[derive(Debug, Default, Clone)]
 struct Content {
     bytes: Vec<u8>,
-    /// What sectors held at the last sync, where they were written since.
+    /// The last synced contents of each sector that has been written since.
     overwritten: BTreeMap<usize, Vec<u8>>,
-    /// What sectors hold on the disk that a failed sync was to write. They read as written, later
-    /// syncs take them for clean, and a crash brings the old bytes back, unless they are written
-    /// again.
+    /// The on-disk contents of the sectors that a failed sync should have written. Reads return the
+    /// new data and later syncs treat the sectors as clean, but a crash restores the old bytes
+    /// unless the sectors are written again.
     lost: BTreeMap<usize, Vec<u8>>,
 }
 
 impl MemoryLogFiles {
-    /// An empty directory.
+    /// Creates an empty directory.
     #[must_use]
     pub fn new() -> Self {
         Self::default()
     }
 
-    /// The machine loses power: each sector not synced is kept or lost as `keep` says.
+    /// Simulates a power failure. `keep` decides for each unsynced sector whether it survives.
     pub fn crash(&self, mut keep: impl FnMut() -> bool) {
         let mut disk = self.disk();
         disk.names = disk.synced_names.clone();
@@ -67,8 +68,8 @@ impl MemoryLogFiles {
         }
     }
 
-    /// What a crash now would leave to the next process, on a disk of its own: the process that
-    /// still writes here is not seen any more.
+    /// Returns a separate copy of the disk as a crash would leave it. Later writes to this disk do
+    /// not affect the copy.
     #[must_use]
     pub fn fork(&self, keep: impl FnMut() -> bool) -> Self {
         let left = Self { disk: Arc::new(Mutex::new(self.disk().clone())) };
@@ -76,14 +77,14 @@ impl MemoryLogFiles {
         left
     }
 
-    /// Every call after the next `calls` writes and syncs fails.
+    /// Lets the next `calls` writes and syncs succeed, and makes all later ones fail.
     pub fn fail_after(&self, calls: u64) {
         let mut disk = self.disk();
         disk.fail_from_call = Some(disk.calls + calls);
     }
 
-    /// Calls succeed again, as after a restart of the process while the machine runs on: what a
-    /// failed sync lost is still read as if it had been written.
+    /// Makes calls succeed again, as after a process restart without a reboot. Data that a failed
+    /// sync lost still reads as if it had been written.
     pub fn heal(&self) {
         self.disk().fail_from_call = None;
     }
@@ -96,13 +97,13 @@ impl MemoryLogFiles {
         }
     }
 
-    /// A file's bytes as they are now.
+    /// Returns a file's current contents.
     #[must_use]
     pub fn bytes(&self, name: &str) -> Option<Vec<u8>> {
         self.disk().content_of(name).map(|content| content.bytes.clone())
     }
 
-    /// Puts a whole file in place, synced.
+    /// Creates a file with the given contents, already synced.
     pub fn place(&self, name: &str, bytes: Vec<u8>) {
         let mut disk = self.disk();
         let id = disk.add(bytes);
@@ -135,7 +136,7 @@ impl MemoryDisk {
         self.contents.get_mut(id)
     }
 
-    /// Counts a call that changes the disk.
+    /// Counts a call that changes the disk, and fails it if an injected error is due.
     fn call(&mut self) -> io::Result<()> {
         self.calls += 1;
         match self.fail_from_call {

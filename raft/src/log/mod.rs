@@ -1,7 +1,7 @@
-//! The Raft log: segmented append files of our own, outside any database.
+//! The Raft log, stored in Engram's own segmented append-only files rather than in a database.
 //!
-//! The bytes are drawn in `format`; the torn-tail rule is in `recover`; one driver carries all
-//! waiting appends with one sync (`drive`); openraft's traits are in `storage`.
+//! `format` describes the byte layout, and `recover` the rule for torn tails. One driver writes all
+//! pending appends with a single sync (`drive`). `storage` implements openraft's traits.
 //!
 //! Must not know: what a command means.
 

@@ -1,11 +1,13 @@
-//! Recovers a log: refuses it if synced data is missing, and cuts off a torn tail.
+//! Recovers a log: rejects it if synced data is missing, and cuts off a torn tail.
 //!
-//! The first invalid group ends the log. If a later group records it as synced, the log is damaged.
-//! Otherwise the process died while writing it; it was never acknowledged, and is dropped.
+//! The first invalid group ends the log. If a later group records that group as synced, the log is
+//! damaged. Otherwise the process died while writing the group, so it was never acknowledged and is
+//! dropped.
 //!
-//! Invariants: reads only; any bytes are met with a result; equal bytes give an equal result.
+//! Invariants: recovery only reads; it never panics, whatever the input; the same bytes give the
+//! same result.
 //!
-//! Must not know: how the log is written from then on.
+//! Must not know: how the log is written afterwards.
 
 use std::io;
 
@@ -21,7 +23,7 @@ use super::format::{
 };
 use super::state::{LogPosition, LogState, RecordLocation};
 
-/// Where writing goes on.
+/// The position at which writing resumes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct LogEnd {
     pub(crate) segment: u64,
@@ -31,7 +33,7 @@ pub(crate) struct LogEnd {
     pub(crate) chain: u32,
 }
 
-/// What was dropped at the end of a log.
+/// The location of an incomplete write that was dropped from the end of a log.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct TornTail {
     /// The segment's file name.
@@ -40,25 +42,26 @@ pub struct TornTail {
     pub offset: u64,
 }
 
-/// A log that was read back.
+/// The result of recovering a log from disk.
 #[derive(Debug)]
 pub(crate) struct RecoveredLog<E> {
     pub(crate) state: LogState<E>,
-    /// `None` when there is no segment yet.
+    /// The position at which writing resumes, or `None` if there is no segment yet.
     pub(crate) end: Option<LogEnd>,
     pub(crate) torn: Option<TornTail>,
     /// The offset in the last segment of the first group not recorded as synced, or the end.
     pub(crate) unproven_from: u64,
-    /// Segments before the end, oldest first.
+    /// The numbers of the segments that belong to the log, oldest first.
     pub(crate) segments: Vec<u64>,
-    /// Segments beyond the end: made ahead and never begun, or cut off with the tail.
+    /// The segments after the log's end: preallocated but never started, or cut off with the torn
+    /// tail.
     pub(crate) beyond: Vec<u64>,
 }
 
 /// Called for each valid record, with its segment's file name and its offset there.
 pub(crate) type Visit<'a> = &'a mut dyn FnMut(&str, u64, &Record);
 
-/// Reads the whole log. `owner`: whose it must be; `None` takes anyone's.
+/// Reads the whole log. The log must belong to `owner`; `None` accepts any owner.
 pub(crate) fn recover<E: LogEntry>(
     files: &dyn LogFiles,
     owner: Option<LogOwner>,
@@ -78,8 +81,8 @@ pub(crate) fn recover<E: LogEntry>(
                 cursor = Some(end);
                 begun.push(number);
             }
-            // Not a segment that follows: the log ends in the one before, unless a later group
-            // disagrees.
+            // This segment does not continue the log. The log ends in the previous segment, unless
+            // a later group shows that synced data is missing.
             None => return reading.end(cursor, begun, &numbers[at..]),
         }
     }
@@ -91,15 +94,15 @@ struct LogRecovery<'a, E> {
     owner: Option<LogOwner>,
     state: LogState<E>,
     visit: Visit<'a>,
-    /// Sequence and offset of each sound group of the segment read last.
+    /// The sequence and offset of each valid group in the segment that was read last.
     groups: Vec<(u64, u64)>,
     /// The highest synced sequence recorded in a valid group.
     proven: u64,
 }
 
 impl<E: LogEntry> LogRecovery<'_, E> {
-    /// Reads a segment up to its first invalid group; `None` if it does not follow the previous
-    /// one.
+    /// Reads a segment up to its first invalid group. Returns `None` if the segment does not
+    /// continue the previous segment.
     fn segment(&mut self, number: u64, before: Option<LogEnd>) -> Result<Option<LogEnd>, LogError> {
         let name = segment_name(number);
         let bytes = self.read_whole(&name)?;
@@ -110,7 +113,7 @@ impl<E: LogEntry> LogRecovery<'_, E> {
                 return Err(LogError::Format { directory, found, known: FORMAT });
             }
             Err(BadSegment::Blank) => return Ok(None),
-            // A header is one sector: a crash leaves what was there before, or all of it.
+            // A header is one sector, so a crash cannot tear it: an invalid header means damage.
             Err(BadSegment::Damaged) => {
                 let what = "the segment's header is invalid".to_owned();
                 return Err(self.damaged(&name, 0, what));
@@ -132,8 +135,8 @@ impl<E: LogEntry> LogRecovery<'_, E> {
         };
         self.groups.clear();
         while let Some((group, body)) = sound_group(&bytes, end) {
-            // What has its checksums is not torn: a later release wrote it, and cutting it would be
-            // a guess.
+            // A group with valid checksums is not torn. An unknown record comes from a later
+            // release, so dropping it would be unsafe.
             let found = records(&body).ok_or_else(|| {
                 self.damaged(&name, end.offset, "a valid group holds an unknown record".to_owned())
             })?;
@@ -195,7 +198,7 @@ impl<E: LogEntry> LogRecovery<'_, E> {
             RecordKind::Truncate => {
                 let last = record.payload.as_ref().try_into().map(u64::from_le_bytes);
                 let last = last.map_err(|_| wrong("a payload that is too short".to_owned()))?;
-                // The stored number is the count of indexes that stay: 0 keeps none.
+                // The stored number is the count of indexes that are kept; 0 keeps none.
                 self.state.truncate_after(last.checked_sub(1));
             }
             RecordKind::Entry => {
@@ -217,7 +220,8 @@ impl<E: LogEntry> LogRecovery<'_, E> {
         if self.state.purged.is_some_and(|purged| position.index <= purged.index) {
             return Ok(());
         }
-        // With no entry yet, older segments may be gone whose purge is recorded further on.
+        // The first entry may have any index: older segments may have been removed by a purge that
+        // is recorded later in the log.
         let empty = self.state.first_index() == self.state.end_index();
         if !empty && self.state.next_index() != Some(position.index) {
             let what = format!("entry {} follows {}", position.index, self.state.end_index());
@@ -228,7 +232,8 @@ impl<E: LogEntry> LogRecovery<'_, E> {
         Ok(())
     }
 
-    /// Ends the log, or finds that it may not end there.
+    /// Finishes recovery at `cursor`, or reports damage if later groups show that the log cannot
+    /// end there.
     fn end(
         self,
         cursor: Option<LogEnd>,
@@ -258,7 +263,8 @@ impl<E: LogEntry> LogRecovery<'_, E> {
         Ok(RecoveredLog { state, end: Some(end), torn, unproven_from, segments, beyond })
     }
 
-    /// No segment was begun: fine for a new log, damage if a group says that there was something.
+    /// Finishes recovery if no segment was started. That is valid for a new log, but damage if any
+    /// group records an earlier sync.
     fn nothing_begun(self, beyond: &[u64]) -> Result<RecoveredLog<E>, LogError> {
         for number in beyond {
             if self.evidence(*number, 0, 1)?.is_some_and(|synced| synced > 0) {
@@ -271,8 +277,9 @@ impl<E: LogEntry> LogRecovery<'_, E> {
         Ok(RecoveredLog { state, end: None, torn: None, unproven_from: 0, segments, beyond })
     }
 
-    /// The highest synced sequence recorded in headers of this segment from an offset on, among
-    /// those of a sequence at or beyond the one wanted; `None` when there is no such header.
+    /// Returns the highest synced sequence recorded in a segment's group headers from offset `from`
+    /// on, considering only groups numbered `sequence` or higher. Returns `None` if there is no
+    /// such header.
     fn evidence(&self, segment: u64, from: u64, sequence: u64) -> Result<Option<u64>, LogError> {
         let file = self.files.open(&segment_name(segment))?;
         let bytes = read_from(&*file, from)?;
@@ -293,7 +300,8 @@ impl<E: LogEntry> LogRecovery<'_, E> {
         Ok(())
     }
 
-    /// Segments are removed only after a purge, which the head of every later segment records.
+    /// Checks that no leading segment is missing. Segments are removed only after a purge, which
+    /// every later segment records at its start.
     fn check_first_segment(&self, segments: &[u64]) -> Result<(), LogError> {
         match segments.first() {
             Some(first) if *first > 1 && self.state.purged.is_none() => {
@@ -309,7 +317,7 @@ impl<E: LogEntry> LogRecovery<'_, E> {
     }
 }
 
-/// The header and body of the group at the end, if it is sound and follows.
+/// Returns the header and body of the group at `end`, if the group is valid and continues the log.
 fn sound_group(bytes: &Bytes, end: LogEnd) -> Option<(GroupHeader, Bytes)> {
     let at = usize::try_from(end.offset).ok()?;
     let header = GroupHeader::decode(bytes.get(at..)?)?;
@@ -344,7 +352,8 @@ pub(crate) fn read_entry<E: LogEntry>(
     let record = super::format::record_at(&Bytes::from(bytes), 0)
         .filter(|record| record.kind == RecordKind::Entry && record.payload.len() >= 16);
     let entry = record.and_then(|record| {
-        // The record and the entry in it both say which one it is; Raft goes by the entry.
+        // The record and the entry inside it both carry a term and index. They must agree, because
+        // Raft uses the entry's.
         let (term, at) = position_of(&record.payload)?;
         let entry = E::decode(record.payload.slice(16..))?;
         (at == index && (entry.term(), entry.index()) == (term, index)).then_some(entry)

@@ -31,8 +31,8 @@ pub(super) fn seal(segment: &mut [u8], before: Option<u32>) -> u32 {
     chain
 }
 
-/// Puts the group at the start of `rest` right; its length in bytes, or its header's when it does
-/// not fit.
+/// Repairs the checksums of the group at the start of `rest`. Returns the group's length in bytes,
+/// or only the header's length if the body does not fit.
 fn seal_group(rest: &mut [u8], chain: &mut u32) -> usize {
     let (header, body) = rest.split_at_mut(GROUP_HEADER_BYTES);
     header[32..36].copy_from_slice(&chain.to_le_bytes());
@@ -78,7 +78,8 @@ mod tests {
         let sound = segment.clone();
         assert_eq!(seal(&mut segment, None), chain);
         assert!(segment == sound, "nothing was wrong");
-        // Checksums of the header, of a group and of a record, and the chain of the next group.
+        // Corrupt the checksums of the segment header, a group and a record, and the chain value of
+        // the next group.
         let second = ALIGNMENT_BYTES + 1024;
         for at in [60, 512 + 44, 512 + 48 + 5, second + 32] {
             segment[at] ^= 0x55;

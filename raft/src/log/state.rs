@@ -1,9 +1,9 @@
-//! What the log holds, in memory: where each entry lies, the vote, the marks, and a bounded cache
-//! of the tail.
+//! The in-memory state of the Raft log: the location of each entry, the vote, the committed and
+//! purged positions, and a bounded cache of the newest entries.
 //!
-//! Invariants: entries are contiguous; the first follows the purged one; an entry that is not yet
-//! written is always cached; the cache gives up the oldest entries first and stays within its bound
-//! except for those.
+//! Invariants: entries are contiguous; the first entry follows the last purged entry; an unwritten
+//! entry is always cached; the cache evicts the oldest entries first, and only unwritten entries
+//! can make it exceed its limit.
 //!
 //! Must not know: files.
 
@@ -13,7 +13,7 @@ use bytes::Bytes;
 
 use super::entry::LogEntry;
 
-/// A term and an index.
+/// The term and index that identify a log entry.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub struct LogPosition {
     /// The leader's term.
@@ -22,7 +22,7 @@ pub struct LogPosition {
     pub index: u64,
 }
 
-/// Where a record lies.
+/// The location of a record on disk.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct RecordLocation {
     pub(crate) segment: u64,
@@ -37,7 +37,7 @@ struct EntrySlot<E> {
     cached: Option<E>,
 }
 
-/// An entry as it is found: in memory or on disk.
+/// The result of looking up an entry: the cached entry, or its location on disk.
 #[derive(Debug)]
 pub(crate) enum EntryLocation<E> {
     Cached(E),
@@ -52,7 +52,7 @@ pub(crate) struct LogState<E> {
     pub(crate) purged: Option<LogPosition>,
     first_index: u64,
     slots: VecDeque<EntrySlot<E>>,
-    /// Slots below this number have given up their cached entry.
+    /// The number of leading slots whose entries have been evicted from the cache.
     uncached: usize,
     cached_bytes: usize,
     cached_bytes_max: usize,
@@ -72,12 +72,13 @@ impl<E: LogEntry> LogState<E> {
         }
     }
 
-    /// The index of the first entry, or of the one that will be first.
+    /// Returns the index of the first entry or, if the log is empty, the index that the first entry
+    /// will have.
     pub(crate) fn first_index(&self) -> u64 {
         self.first_index
     }
 
-    /// The index that the next entry must have; `None` is any.
+    /// Returns the index that the next entry must have, or `None` if any index is allowed.
     pub(crate) fn next_index(&self) -> Option<u64> {
         if self.slots.is_empty() {
             return self.purged.map(|purged| purged.index + 1);
@@ -85,12 +86,12 @@ impl<E: LogEntry> LogState<E> {
         Some(self.first_index + self.slots.len() as u64)
     }
 
-    /// One past the last entry's index.
+    /// Returns the index of the last entry plus one.
     pub(crate) fn end_index(&self) -> u64 {
         self.first_index + self.slots.len() as u64
     }
 
-    /// The last entry, or the purged one.
+    /// Returns the position of the last entry, or of the last purged entry if the log is empty.
     pub(crate) fn last(&self) -> Option<LogPosition> {
         let last = self
             .slots
@@ -99,7 +100,7 @@ impl<E: LogEntry> LogState<E> {
         last.or(self.purged)
     }
 
-    /// The segment of the first entry that is on disk.
+    /// Returns the segment number of the first entry that is on disk.
     pub(crate) fn first_segment(&self) -> Option<u64> {
         self.slots.iter().find_map(|slot| slot.place).map(|place| place.segment)
     }
@@ -128,7 +129,7 @@ impl<E: LogEntry> LogState<E> {
         assert_eq!(index, self.end_index(), "log entries must be contiguous");
     }
 
-    /// Notes where an entry was written, unless it was truncated or purged since.
+    /// Records where an entry was written, unless the entry has since been truncated or purged.
     pub(crate) fn placed(&mut self, position: LogPosition, place: RecordLocation) {
         if let Some(slot) = self.slot_mut(position.index).filter(|slot| slot.term == position.term)
         {
@@ -147,7 +148,7 @@ impl<E: LogEntry> LogState<E> {
         self.uncached = self.uncached.min(self.slots.len());
     }
 
-    /// Drops the entries up to and with `upto`.
+    /// Drops the entries up to and including `upto`.
     pub(crate) fn purge(&mut self, upto: LogPosition) {
         if self.purged.is_some_and(|purged| purged.index >= upto.index) {
             return;
@@ -165,7 +166,7 @@ impl<E: LogEntry> LogState<E> {
         }
     }
 
-    /// Gives up cached entries that are on disk until the cache is within its bound.
+    /// Evicts cached entries that are already on disk until the cache is within its size limit.
     pub(crate) fn trim(&mut self) {
         let (uncached, entries) = (self.uncached, self.slots.len());
         assert!(uncached <= entries, "{uncached} of {entries} entries are marked as uncached");
@@ -181,7 +182,7 @@ impl<E: LogEntry> LogState<E> {
         }
     }
 
-    /// The entry at an index.
+    /// Looks up the entry at `index`.
     pub(crate) fn find(&self, index: u64) -> Option<EntryLocation<E>> {
         let slot = self.slots.get(usize::try_from(index.checked_sub(self.first_index)?).ok()?)?;
         match (&slot.cached, slot.place) {
@@ -190,7 +191,7 @@ impl<E: LogEntry> LogState<E> {
         }
     }
 
-    /// The term of the entry at an index.
+    /// Returns the term of the entry at `index`.
     pub(crate) fn term_at(&self, index: u64) -> Option<u64> {
         let at = usize::try_from(index.checked_sub(self.first_index)?).ok()?;
         self.slots.get(at).map(|slot| slot.term)

@@ -1,7 +1,7 @@
-//! openraft's log storage over the log.
+//! Implements openraft's log storage traits on top of Engram's log.
 //!
-//! Invariants: every read is bounded in bytes; a vote is durable before `save_vote` returns; what
-//! `append` took is readable when it returns and reported when it is durable.
+//! Invariants: every read has a byte limit; a vote is durable before `save_vote` returns; entries
+//! are readable as soon as `append` returns, and its callback runs once they are durable.
 //!
 //! Must not know: segments.
 
@@ -35,23 +35,24 @@ use crate::types::{
     log_id,
 };
 
-/// Entries read at a time, in bytes: what one message to a peer carries at most (etcd's is 1 MiB
-/// too).
+/// The maximum number of entry bytes per read, and thus per message to a peer. etcd's limit is also
+/// 1 MiB.
 const READ_BYTES_MAX: usize = 1 << 20;
 
-/// How the log is driven.
+/// Selects where the log's write loop (its driver) runs.
 #[derive(Debug, Clone)]
 pub enum Drive {
-    /// A thread of its own.
+    /// The driver runs on a dedicated thread.
     Thread,
-    /// A task of the caller's runtime: for simulation.
+    /// The driver runs as a task on the caller's runtime. Used in simulation.
     Caller {
         /// How long a sync takes, on that runtime's clock.
         sync_takes: SyncTime,
     },
 }
 
-/// Keeps a log's driver; the log ends with [`RunningLog::close`], or when this is dropped.
+/// Owns the driver of an open log. The log is closed by [`RunningLog::close`], or when this value
+/// is dropped.
 pub struct RunningLog {
     log: Log<Entry>,
     thread: Mutex<Option<std::thread::JoinHandle<()>>>,
@@ -60,8 +61,8 @@ pub struct RunningLog {
 }
 
 impl RunningLog {
-    /// Writes and syncs what waits and ends the log. Blocks until that is done, when a thread
-    /// drives it.
+    /// Writes and syncs the queued records, then closes the log. If the driver runs on a thread,
+    /// blocks until it has finished.
     pub fn close(&self) {
         self.log.close();
         let thread = self.thread.lock().unwrap_or_else(PoisonError::into_inner).take();
@@ -71,8 +72,8 @@ impl RunningLog {
         }
     }
 
-    /// Waits for the end that [`RunningLog::close`] asked for, when a task drives the log: the next
-    /// process must not find the one before it still writing.
+    /// Waits for the driver task to exit after [`RunningLog::close`], so that a restarted member
+    /// does not find its predecessor still writing.
     pub async fn ended(&self) {
         let task = self.task.lock().unwrap_or_else(PoisonError::into_inner).take();
         if let Some(task) = task {
@@ -81,7 +82,7 @@ impl RunningLog {
         }
     }
 
-    /// What waits for the disk.
+    /// Returns the backlog of records that are waiting to be written to disk.
     #[must_use]
     pub fn backlog(&self) -> &LogBacklog {
         self.log.backlog()
@@ -92,7 +93,7 @@ impl RunningLog {
         self.log.unsynced_since()
     }
 
-    /// How long syncs took so far.
+    /// Returns the latency statistics of the syncs so far.
     #[must_use]
     pub fn latency(&self) -> &SyncLatency {
         &self.latency
@@ -107,7 +108,7 @@ impl Drop for RunningLog {
 
 /// Opens a member's log and starts its driver.
 ///
-/// *Errors*: [`LogError`]: damage, another member's log, a failing disk.
+/// *Errors*: [`LogError`] if the log is corrupt or belongs to another member, or if disk I/O fails.
 pub fn open(
     files: Arc<dyn LogFiles>,
     owner: LogOwner,
@@ -129,7 +130,7 @@ pub fn open(
     Ok((RaftLog { log, blocking }, running))
 }
 
-/// The log as openraft writes and reads it.
+/// The handle through which openraft reads and writes the log.
 #[derive(Clone)]
 pub struct RaftLog {
     log: Log<Entry>,
@@ -174,7 +175,7 @@ fn raft_log_id(position: LogPosition) -> RaftLogId {
     log_id(position.term, position.index)
 }
 
-/// First index and one past the last.
+/// Converts a range to a half-open pair of indexes: start inclusive, end exclusive.
 fn bounds(range: &impl RangeBounds<u64>) -> (u64, u64) {
     let from = match range.start_bound() {
         Bound::Included(from) => *from,
@@ -189,7 +190,8 @@ fn bounds(range: &impl RangeBounds<u64>) -> (u64, u64) {
     (from, to)
 }
 
-/// The entries of the pieces; a piece that failed is one error.
+/// Flattens a stream of entry batches into a stream of entries. A failed batch yields a single
+/// error.
 fn one_by_one<E: Send + 'static>(
     pieces: impl Stream<Item = Result<Vec<Entry>, E>> + Send + 'static,
 ) -> BoxStream<'static, Result<Entry, E>> {
@@ -201,23 +203,24 @@ fn one_by_one<E: Send + 'static>(
 }
 
 impl RaftLog {
-    /// [`Log::drop_overruled`] for a state applied up to `applied`, which counts from 1.
+    /// Calls [`Log::drop_overruled`] for a state machine that has applied entries up to `applied`,
+    /// whose index counts from 1.
     pub(crate) fn drop_overruled(&self, applied: store::LogId) -> io::Result<bool> {
         self.log.drop_overruled(position(&from_store(applied)))
     }
 
-    /// Appends an entry and returns when it is durable. For before the core runs.
+    /// Appends an entry and returns once it is durable. Used only before the Raft core starts.
     pub(crate) async fn append_durably(&self, entry: Entry) -> io::Result<()> {
         let (durable, wait) = tokio::sync::oneshot::channel();
         let done = Box::new(move |result| {
-            // The start was cancelled.
+            // The send fails only if startup was cancelled.
             let _ = durable.send(result);
         });
         self.log.append([entry], done)?;
         wait.await.map_err(|_| io::Error::other("the raft log is closed"))?
     }
 
-    /// [`Log::read`], away from the runtime when a file has to be read.
+    /// Calls [`Log::read`], off the async runtime if the entries must be read from a file.
     async fn read(&self, from: u64, to: u64, bytes_max: usize) -> io::Result<Vec<Entry>> {
         if let Some(entries) = self.log.read_cached(from, to, bytes_max) {
             return Ok(entries);
@@ -233,7 +236,7 @@ impl RaftLog {
         })
     }
 
-    /// The range in pieces of bounded size, read one when it is asked for.
+    /// Streams the range in batches of bounded size. Each batch is read on demand.
     fn pieces(
         &self,
         (from, to): (u64, u64),
@@ -246,7 +249,7 @@ impl RaftLog {
         })
     }
 
-    /// An error if the saved vote is not the committed vote of this leader.
+    /// Returns an error unless the saved vote is the committed vote of `leader`.
     fn check_leader(
         &self,
         leader: &openraft::alias::LeaderIdOf<TypeConfig>,
@@ -274,8 +277,8 @@ impl RaftLogReader<TypeConfig> for RaftLog {
         }
         let log = self.clone();
         let checked = self.pieces(bounds(&range)).map(move |piece| {
-            // Order: read, then look at the vote: entries read under another leader are not handed
-            // out.
+            // Order: check the vote after reading, so that entries read under a different leader
+            // are never returned.
             let entries = piece?;
             log.check_leader(&leader)?;
             Ok(entries)

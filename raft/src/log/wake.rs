@@ -1,12 +1,12 @@
-//! Wakes the log's driver: a thread or a task.
+//! Wakes the log's driver, which is either a thread or a task.
 //!
-//! Must not know: what there is to do.
+//! Must not know: which work is pending.
 
 use std::sync::{Condvar, Mutex, PoisonError};
 use std::time::Duration;
 
-/// A flag that can be waited for by a thread and by a task. A notification before the wait is not
-/// lost.
+/// A flag that either a thread or an async task can wait for. A notification sent before the wait
+/// is not lost.
 #[derive(Debug, Default)]
 pub(crate) struct Wake {
     raised: Mutex<bool>,
@@ -15,7 +15,7 @@ pub(crate) struct Wake {
 }
 
 impl Wake {
-    /// Raises the flag.
+    /// Sets the flag and wakes the waiter.
     pub(crate) fn notify(&self) {
         let mut raised = self.raised.lock().unwrap_or_else(PoisonError::into_inner);
         if !*raised {
@@ -25,7 +25,8 @@ impl Wake {
         }
     }
 
-    /// Blocks the thread until the flag is raised, at most `patience`; true if it was. Lowers it.
+    /// Blocks the thread until the flag is set or the timeout expires. Clears the flag and returns
+    /// whether it was set.
     pub(crate) fn wait(&self, patience: Option<Duration>) -> bool {
         let raised = self.raised.lock().unwrap_or_else(PoisonError::into_inner);
         let mut raised = match patience {
@@ -43,7 +44,7 @@ impl Wake {
         std::mem::take(&mut *raised)
     }
 
-    /// Waits until the flag is raised. Lowers it.
+    /// Waits until the flag is set, then clears it.
     pub(crate) async fn raised(&self) {
         while !std::mem::take(&mut *self.raised.lock().unwrap_or_else(PoisonError::into_inner)) {
             self.notify.notified().await;

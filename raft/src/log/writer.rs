@@ -1,12 +1,12 @@
-//! Writes groups into segments: one write and one sync for everything that waited.
+//! Writes groups of records to segment files, with one write and one sync for all queued records.
 //!
-//! Invariants: the head of each segment repeats the vote and the marks, so that every suffix of the
-//! segments stands alone; a group is written only after the one before it; no sync is repeated
-//! after an error; a segment is given up only after the record of the purge that freed it is
-//! synced. What a crash left unproven or torn is written again or erased before anything follows
-//! it.
+//! Invariants: each segment starts by repeating the vote and the committed and purged positions, so
+//! every suffix of the segments is self-contained; groups are written in order; a failed sync is
+//! never retried; a segment is released only after the purge record that freed it is synced. After
+//! a crash, data not known to be synced is rewritten, and a torn tail is erased, before anything is
+//! appended.
 //!
-//! Must not know: who waits, nor who drives it.
+//! Must not know: which callers wait for a write, or which thread or task drives the writer.
 
 use std::collections::VecDeque;
 use std::io;
@@ -30,20 +30,22 @@ pub(crate) enum PendingRecord<E> {
     Entry(E),
     Vote(Bytes),
     Committed(LogPosition),
-    /// How many indexes stay: one past the last.
+    /// Truncates the log. The value is the last retained index plus one.
     Truncate(u64),
     Purge(LogPosition),
 }
 
 impl<E> PendingRecord<E> {
-    /// Whether the record must be durable; the committed mark is only a hint.
+    /// Returns whether the record must be durable. The committed position is only a hint and needs
+    /// no sync.
     pub(crate) fn needs_sync(&self) -> bool {
         !matches!(self, Self::Committed(_))
     }
 }
 
 impl<E: LogEntry> PendingRecord<E> {
-    /// The length of its record's payload; of a mark, at most.
+    /// Returns the length of the record's payload: exact for an entry, an upper bound for other
+    /// records.
     fn payload_bytes(&self) -> usize {
         match self {
             Self::Entry(entry) => POSITION_BYTES + entry.encoded_len(),
@@ -51,7 +53,7 @@ impl<E: LogEntry> PendingRecord<E> {
         }
     }
 
-    /// What it holds in memory until it is synced.
+    /// Returns the number of bytes that the record's entry occupies in memory until it is synced.
     pub(crate) fn entry_bytes(&self) -> usize {
         match self {
             Self::Entry(entry) => entry.bytes(),
@@ -60,7 +62,7 @@ impl<E: LogEntry> PendingRecord<E> {
     }
 }
 
-/// Where the entries of a write went.
+/// The on-disk locations of the entries of one write.
 pub(crate) type EntryLocations = Vec<(LogPosition, RecordLocation)>;
 
 /// The segment being written.
@@ -72,7 +74,7 @@ struct Active {
     length_bytes: u64,
 }
 
-/// What the head of the next segment repeats.
+/// The vote and positions that are repeated at the start of the next segment.
 #[derive(Debug, Default)]
 struct Head {
     vote: Option<Bytes>,
@@ -95,29 +97,31 @@ pub(crate) struct LogWriter {
     recorded_sequence: u64,
     /// Segments before the active one, oldest first.
     older: VecDeque<u64>,
-    /// Files of the usual length that can be begun again.
+    /// The names of standard-size spare files that can be reused as segments.
     spares: Vec<String>,
     next_spare: u64,
-    /// A spare that a thread of its own makes: it takes longer than an election may.
+    /// The background thread that preallocates a spare segment, because that can outlast an
+    /// election timeout.
     making: Option<JoinHandle<io::Result<String>>>,
 }
 
-/// Spare segments kept; more are removed. As many as a purge frees under load: making one again
-/// writes all of it.
+/// The maximum number of spare segments to keep. It matches the number that a purge frees under
+/// load, because recreating a segment means writing the whole file.
 const SPARES_MAX: usize = 4;
 
 const SPARE_PREFIX: &str = "spare-";
 
-/// No mark is longer, the vote included.
+/// The maximum payload size of any record other than an entry, including a vote.
 const MARK_BYTES_MAX: usize = 64;
 
 impl LogWriter {
-    /// Takes up a log where [`super::recover::recover`] found its end; begins it when it is new.
+    /// Opens the log for writing at the end found by [`super::recover::recover`], or creates the
+    /// first segment of a new log.
     ///
-    /// *Durability*: what was recovered is durable on return, whatever the process before met:
-    /// after a failed sync the system may show bytes as clean that never reached the disk, so what
-    /// no later group proves is written again. A torn tail is erased, files beyond the end are
-    /// removed.
+    /// *Durability*: all recovered data is durable on return, whatever happened to the previous
+    /// process. After a failed sync, the operating system may mark pages as clean that never
+    /// reached the disk, so data that no later group confirms as synced is rewritten. A torn tail
+    /// is erased, and files beyond the end are removed.
     pub(crate) fn open<E: LogEntry>(
         files: Arc<dyn LogFiles>,
         owner: LogOwner,
@@ -159,8 +163,8 @@ impl LogWriter {
             next_spare: 0,
             making: None,
         };
-        // A crash may have left a segment without its head; what the head repeats would go with the
-        // segments before.
+        // A crash may have left a segment without its leading copy of the vote and positions. Write
+        // the copy, or those values would be lost when older segments are removed.
         if recovered.end.is_some() && writer.active.offset == ALIGNMENT_BYTES as u64 {
             writer.put_head()?;
         }
@@ -168,7 +172,8 @@ impl LogWriter {
         Ok(writer)
     }
 
-    /// Writes all records in order; returns where the entries are. Durable after [`Self::sync`].
+    /// Writes all records in order and returns the locations of the entries. The records are
+    /// durable after [`Self::sync`].
     pub(crate) fn write<E: LogEntry>(
         &mut self,
         records: &[PendingRecord<E>],
@@ -193,14 +198,14 @@ impl LogWriter {
 
     /// Makes everything written so far durable.
     ///
-    /// *Errors*: final; the caller must not call again.
+    /// *Errors*: a failure is fatal, and the caller must not retry.
     pub(crate) fn sync(&mut self) -> io::Result<()> {
         self.active.file.sync()?;
         self.synced_sequence = self.sequence - 1;
         Ok(())
     }
 
-    /// Whether no group has recorded the last sync yet.
+    /// Returns whether the last sync still has to be recorded in a group.
     pub(crate) fn owes_mark(&self) -> bool {
         self.recorded_sequence < self.synced_sequence
     }
@@ -217,8 +222,8 @@ impl LogWriter {
         self.put_group(group)
     }
 
-    /// Gives up the segments before `first_live` (`None`: before the active one), whose purge is
-    /// synced.
+    /// Recycles or removes the segments before `first_live` (or before the active segment if
+    /// `None`). The purge that freed them must already be synced.
     pub(crate) fn recycle(&mut self, first_live: Option<u64>) -> io::Result<()> {
         let keep_from = first_live.unwrap_or(self.active.number).min(self.active.number);
         let mut changed = false;
@@ -241,7 +246,7 @@ impl LogWriter {
         Ok(())
     }
 
-    /// Makes a spare segment ahead of need, at once.
+    /// Preallocates a spare segment on the calling thread, if there is none.
     pub(crate) fn prepare_spare(&mut self) -> io::Result<()> {
         if self.spares.is_empty() && self.making.is_none() {
             let spare = self.spare_name();
@@ -251,7 +256,8 @@ impl LogWriter {
         Ok(())
     }
 
-    /// Lets a thread make a spare segment ahead of need; takes it over when it is there.
+    /// Preallocates a spare segment on a background thread if there is none, and collects the
+    /// result of a finished preallocation.
     pub(crate) fn prepare_spare_aside(&mut self) -> io::Result<()> {
         if self.making.as_ref().is_some_and(JoinHandle::is_finished) {
             self.take_made()?;
@@ -266,7 +272,7 @@ impl LogWriter {
         Ok(())
     }
 
-    /// Waits for the spare that is being made, if one is.
+    /// Waits for a running background preallocation, if any, and adds its file to the spares.
     pub(crate) fn take_made(&mut self) -> io::Result<()> {
         let Some(making) = self.making.take() else { return Ok(()) };
         let made = making.join().map_err(|_| io::Error::other("making a segment panicked"))?;
@@ -330,7 +336,8 @@ impl LogWriter {
         Ok(())
     }
 
-    /// Syncs the active segment and begins the next one, long enough for a record of this size.
+    /// Syncs the active segment and starts a new segment that is large enough for a payload of
+    /// `payload_bytes`.
     fn roll(&mut self, payload_bytes: usize) -> io::Result<()> {
         self.sync()?;
         let head_bytes = 8 * ALIGNMENT_BYTES + self.head.vote.as_ref().map_or(0, Bytes::len);
@@ -360,7 +367,8 @@ impl LogWriter {
         self.put_head()
     }
 
-    /// Starts the active segment with the vote and marks, so that older segments can be removed.
+    /// Writes the vote and the committed and purged positions at the start of the active segment,
+    /// so that older segments can be removed.
     fn put_head(&mut self) -> io::Result<()> {
         let mut group = GroupBuilder::new();
         let head = std::mem::take(&mut self.head);
@@ -370,24 +378,26 @@ impl LogWriter {
         for mark in [vote, purged, committed].into_iter().flatten() {
             self.push_mark(&mut group, &mark);
         }
-        // Even with nothing to repeat: the first group records the previous sync.
+        // Write the group even if it is empty, because a segment's first group records the previous
+        // sync.
         self.put_group(group)
     }
 }
 
 impl Drop for LogWriter {
     fn drop(&mut self) {
-        // The directory is not given up while a thread still writes in it.
+        // Wait for the preallocation thread, so that the directory is not released while the thread
+        // still writes to it.
         drop(self.take_made());
     }
 }
 
-/// The entry type of marks, which carry no entry.
+/// A placeholder entry type for records that carry no entry.
 enum Nothing {}
 
 impl Active {
-    /// Takes up the last segment: what is not proven synced is written again, a torn tail is
-    /// erased.
+    /// Reopens the last segment. Rewrites the data that is not known to be synced and erases a torn
+    /// tail.
     fn reopen<E>(
         files: &dyn LogFiles,
         end: LogEnd,
@@ -408,7 +418,8 @@ impl Active {
         Ok(Self { number: end.segment, file, offset: end.offset, length_bytes })
     }
 
-    /// Begins a segment: in a spare file if one is long enough, else in a new one.
+    /// Starts a segment, reusing a spare file if it is long enough and creating a new file
+    /// otherwise.
     fn begin(
         files: &dyn LogFiles,
         spares: &mut Vec<String>,

@@ -1,8 +1,8 @@
-//! How far each peer has acknowledged the log to this leader: a peer that lacks some of it was set
-//! back to an older state.
+//! Tracks how far each peer has acknowledged this leader's log. A peer that later lacks an
+//! acknowledged entry was rolled back to an older state.
 //!
-//! openraft takes such a peer for a fault of its own: it repeats the same question without end, and
-//! panics in a development build. So it never hears of one.
+//! openraft treats such a peer as an internal bug: it retries the same request forever, and panics
+//! in a debug build. This module therefore keeps such responses from reaching openraft.
 //!
 //! Must not know: how peers are called.
 
@@ -16,7 +16,7 @@ use tokio::time::Instant;
 use crate::errors::PeerError;
 use crate::types::{RaftLogId, to_store};
 
-/// The time between two lines about the same peer.
+/// The minimum time between two log messages about the same peer.
 const REPEATED_AFTER: Duration = Duration::from_secs(60);
 
 /// The newest acknowledged position of each peer.
@@ -24,15 +24,15 @@ const REPEATED_AFTER: Duration = Duration::from_secs(60);
 pub(crate) struct Acknowledgements(Mutex<HashMap<u64, Acknowledgement>>);
 
 struct Acknowledgement {
-    /// The leader's term in which it was given.
+    /// The leader's term in which the peer sent the acknowledgement.
     term: u64,
     newest: RaftLogId,
-    /// When the log last said that the peer was set back.
+    /// The time of the last log message reporting that the peer was rolled back.
     said: Option<Instant>,
 }
 
 impl Acknowledgements {
-    /// `peer` says to the leader of `term` that it has the log up to `position`.
+    /// Records that `peer` acknowledged the log up to `position` to the leader of `term`.
     pub(crate) fn note(&self, peer: MemberId, term: u64, position: Option<RaftLogId>) {
         let Some(position) = position else { return };
         let mut all = self.0.lock();
@@ -45,7 +45,7 @@ impl Acknowledgements {
 
     /// Checks a report from `peer` that it lacks the entry at `missing`.
     ///
-    /// *Errors*: it had acknowledged that entry, to the same leader.
+    /// *Errors*: the peer had acknowledged that entry to the same leader.
     pub(crate) fn check_missing(
         &self,
         peer: MemberId,
@@ -67,8 +67,8 @@ impl Acknowledgements {
     }
 }
 
-/// What a person reads about a member that lacks an entry which it had acknowledged: in the log of
-/// the leader, and in its own.
+/// Returns the error message about a member that lacks an entry it had acknowledged. Both the
+/// leader and the member log this message.
 pub(crate) fn set_back(member: MemberId, missing: RaftLogId) -> String {
     let index = to_store(&missing).index;
     format!(

@@ -3,9 +3,10 @@
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
-/// The index up to which the log is dropped even if it still has readers. Clones share it.
+/// The index up to which the log is purged even if followers still need it. Clones share the value.
 ///
-/// openraft does not cut what a stream to a follower still has to bring, so such a stream is ended.
+/// openraft does not purge entries that a replication stream still has to send, so such a stream is
+/// closed.
 #[derive(Clone, Default)]
 pub(crate) struct LogFloor(Arc<AtomicU64>);
 
@@ -14,7 +15,8 @@ impl LogFloor {
         self.0.fetch_max(index, Ordering::Relaxed);
     }
 
-    /// Whether a follower that has the log up to `index` needs entries that are given up.
+    /// Returns whether a follower whose log ends at `index` needs entries that are due to be
+    /// purged.
     pub(crate) fn is_above(&self, index: u64) -> bool {
         index < self.0.load(Ordering::Relaxed)
     }

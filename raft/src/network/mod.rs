@@ -1,9 +1,9 @@
-//! openraft's network over the transport seam.
+//! Implements openraft's network traits on top of the transport interface.
 //!
-//! Invariants: each call has a deadline; pre-vote is really asked (openraft's default grants it);
-//! every call names cluster, sender, receiver and the sender's data directory; a snapshot is made
-//! only for a peer that answers.
-//! Must not know: sockets.
+//! Invariants: every call has a deadline; pre-vote requests are actually sent (openraft's default
+//! grants them locally); every call identifies the cluster, the sender, the receiver and the
+//! sender's data directory; a snapshot is created only for a peer that responds. Must not know:
+//! sockets.
 
 pub(crate) mod acknowledgements;
 pub(crate) mod log_floor;
@@ -49,14 +49,14 @@ const HELLO_MAX: Duration = Duration::from_secs(1);
 /// The waits between attempts to send a snapshot, in seconds; the last one is repeated.
 const SNAPSHOT_RETRIES_S: [u64; 3] = [1, 2, 5];
 
-/// Makes the clients openraft asks for.
+/// The factory that creates peer clients for openraft.
 pub(crate) struct Network {
     pub(crate) transport: Arc<dyn Transport>,
     pub(crate) addresses: Addresses,
     pub(crate) shared: Arc<NetworkContext>,
 }
 
-/// What the clients of all peers share.
+/// The state shared by the clients of all peers.
 pub(crate) struct NetworkContext {
     pub(crate) identity: Arc<LocalIdentity>,
     pub(crate) digests: Arc<Digests>,
@@ -67,12 +67,13 @@ pub(crate) struct NetworkContext {
     pub(crate) blocking: BlockingRunner,
 }
 
-/// Where the peers are now. openraft keeps a leader's clients when a peer moves, so they look here.
+/// The current URLs of each peer. openraft keeps a leader's clients when a peer's URLs change, so
+/// the clients look the URLs up here.
 #[derive(Clone, Default)]
 pub(crate) struct Addresses(Arc<Mutex<BTreeMap<u64, Vec<String>>>>);
 
 impl Addresses {
-    /// The peer is reached under these URLs from now on.
+    /// Sets the URLs at which `member` is reached.
     pub(crate) fn set(&self, member: u64, peer_urls: &[String]) {
         self.0.lock().insert(member, peer_urls.to_vec());
     }
@@ -82,7 +83,7 @@ impl Addresses {
     }
 }
 
-/// One lane to a peer, wherever it is.
+/// A connection to a peer on one lane, which is recreated when the peer's URLs change.
 pub(crate) struct Way {
     target: u64,
     lane: Lane,
@@ -155,12 +156,13 @@ impl RaftNetworkFactory<TypeConfig> for Network {
     }
 }
 
-/// One lane to one peer.
+/// The openraft network client for one peer on one lane.
 pub(crate) struct LaneClient {
     target: u64,
     lane: Lane,
     pub(crate) way: Way,
-    /// Votes and transfers go where heartbeats go, also from a client made for the log.
+    /// The heartbeat lane. Votes and leadership transfers always use it, even from a client created
+    /// for log replication.
     urgent: Way,
     pub(crate) shared: Arc<NetworkContext>,
 }
@@ -170,8 +172,8 @@ impl LaneClient {
         MemberId(self.target)
     }
 
-    /// The header of a call. Before the first call the peer is asked for its data directory, so
-    /// that every call names it.
+    /// Returns the header for a call. Before the first call, queries the peer for the identity of
+    /// its data directory, so that every call can include it.
     pub(crate) async fn header(&self) -> Result<Option<peer::PeerHeader>, RPCError<TypeConfig>> {
         let target = MemberId(self.target);
         let identity = &self.shared.identity;
@@ -180,7 +182,7 @@ impl LaneClient {
             let peer = self.urgent.peer();
             let question = peer.hello(peer::HelloRequest { header });
             let answer = self.within(Lane::Heartbeat, HELLO_MAX, RPCTypes::Vote, question).await?;
-            // It is written to the disk.
+            // Recording the peer's identity writes to disk, so it runs on the blocking runner.
             let learner = Arc::clone(identity);
             let learned = self.shared.blocking.run(move || learner.learn(target, &answer)).await;
             let failed = |error: std::io::Error| PeerError::Refused(error.to_string());
@@ -207,7 +209,7 @@ impl LaneClient {
         convert::vote_response_from_message(&response).map_err(rpc_error)
     }
 
-    /// Waits for an answer until the deadline, and notes whether the peer is in reach.
+    /// Waits for a response until the deadline, and records whether the peer is reachable.
     pub(crate) async fn within<T>(
         &self,
         lane: Lane,
@@ -232,7 +234,7 @@ impl LaneClient {
         }
     }
 
-    /// Notes how a call on that lane ended.
+    /// Records the outcome of a call on `lane` for outage logging.
     pub(crate) fn report(&self, lane: Lane, error: Option<&PeerError>) {
         self.shared.outages.note(MemberId(self.target), lane, error);
     }
@@ -258,14 +260,15 @@ impl LaneClient {
         let response =
             self.within(Lane::Heartbeat, deadline, RPCTypes::AppendEntries, call).await?;
         self.hear(&response);
-        // A heartbeat names what openraft knows this peer to have, also by a snapshot.
+        // A heartbeat carries the log position that openraft knows this peer to have, including
+        // through a snapshot.
         self.shared.acknowledged.note(self.target(), term, acknowledged);
         self.understand(term, &response).map_err(rpc_error)
     }
 
-    /// What the answer to an append means to the leader of `term`.
+    /// Interprets an append response for the leader of `term`.
     ///
-    /// *Errors*: the peer lost acknowledged entries, or its answer is invalid.
+    /// *Errors*: the peer has lost entries that it acknowledged, or its response is invalid.
     pub(crate) fn understand(
         &self,
         term: u64,
@@ -284,13 +287,14 @@ impl LaneClient {
     }
 }
 
-/// A snapshot is tried again after a pause; after another error openraft would try at once.
+/// Wraps an error as `Unreachable`, so that openraft backs off before it retries the snapshot. With
+/// any other error it would retry immediately.
 fn later(error: impl std::error::Error + 'static) -> StreamingError<TypeConfig> {
     StreamingError::Unreachable(Unreachable::new(&error))
 }
 
-/// How long a call is waited for: a little less than openraft does, so that this room says why it
-/// failed.
+/// Returns the timeout for a call. It is slightly shorter than openraft's, so that this crate can
+/// report why the call failed.
 fn answer_max(option: &RPCOption) -> Duration {
     option.hard_ttl() * 19 / 20
 }

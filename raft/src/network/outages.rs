@@ -1,5 +1,4 @@
-//! Says in this member's log which peers are out of reach: when one is lost, then once a minute,
-//! and when it is back.
+//! Logs peer outages: when a peer becomes unreachable, then once a minute, and when it recovers.
 //!
 //! Must not know: how peers are called.
 
@@ -13,13 +12,13 @@ use tokio::time::Instant;
 use crate::errors::PeerError;
 use crate::peer::Lane;
 
-/// A peer that does not answer for less than this time is not worth a line.
+/// The minimum duration of an outage before it is logged.
 const REPORTED_AFTER: Duration = Duration::from_secs(2);
 
-/// The time between two lines about the same outage.
+/// The interval between log messages about the same outage.
 const REPEATED_AFTER: Duration = Duration::from_secs(60);
 
-/// What fails now, by peer and lane.
+/// The current outages, by peer and lane.
 #[derive(Default)]
 pub(crate) struct Outages(Mutex<HashMap<(u64, Lane), Outage>>);
 
@@ -29,7 +28,7 @@ struct Outage {
 }
 
 impl Outages {
-    /// Takes in how a call to `peer` ended. *Shape*: whether a line was written.
+    /// Records the outcome of a call to `peer`. Returns whether a message was logged.
     pub(crate) fn note(&self, peer: MemberId, lane: Lane, error: Option<&PeerError>) -> bool {
         let mut outages = self.0.lock();
         let Some(error) = error else {
@@ -39,7 +38,7 @@ impl Outages {
             tracing::info!(%peer, seconds, "{} again", works(lane));
             return true;
         };
-        // Without heartbeats nothing else works either: one line says it.
+        // If heartbeats fail, all other lanes fail too, so only the heartbeat outage is logged.
         let is_lost = lane != Lane::Heartbeat && outages.contains_key(&(peer.0, Lane::Heartbeat));
         let now = Instant::now();
         let outage = outages.entry((peer.0, lane));

@@ -1,8 +1,7 @@
-//! The stream that brings the log to a peer.
+//! The append stream that replicates the log to a peer.
 //!
-//! Invariants: messages and bytes on their way are bounded; a stream on which something waits for
-//! an answer and none comes is broken off.
-//! Must not know: sockets, which entries a peer needs.
+//! Invariants: the messages and bytes in flight are bounded; a stream is aborted if a pending
+//! request gets no response in time. Must not know: sockets, which entries a peer needs.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -25,24 +24,25 @@ use crate::limits;
 use crate::peer::{Lane, convert};
 use crate::types::{TypeConfig, to_store};
 
-/// An answer to an append must come within this time, or the stream is broken off.
+/// The timeout for an append response, after which the stream is aborted.
 const APPEND_ANSWER_MAX: Duration = Duration::from_secs(10);
 
-/// How often a stream that waits for an answer is looked at.
+/// The interval at which a stream that is waiting for a response is checked.
 const LOOK_INTERVAL: Duration = Duration::from_secs(1);
 
 /// The result of one append, for openraft.
 type AppendAnswer = Result<StreamAppendResult<TypeConfig>, RPCError<TypeConfig>>;
 
 impl LaneClient {
-    /// Sends `input` and returns the answers in order, up to the first failure.
+    /// Sends the append requests in `input` and returns the responses in order, up to the first
+    /// failure.
     pub(crate) async fn replicate<'s>(
         &'s mut self,
         mut input: BoxStream<'static, AppendEntriesRequest<TypeConfig>>,
     ) -> Result<RaftBoxStream<'s, AppendAnswer>, RPCError<TypeConfig>> {
-        // Order: openraft waits out its pause for an unreachable peer while it makes the request,
-        // so the request comes before the call, or a refused connection would be retried without
-        // end.
+        // Order: take the first request before opening the call. openraft applies its backoff for
+        // an unreachable peer while it produces the request, so otherwise a refused connection
+        // would be retried in a tight loop.
         let Some(first) = input.next().await else { return Ok(stream::empty().boxed()) };
         let term = first.vote.leader_id.term;
         let header = self.header().await?;
@@ -55,7 +55,8 @@ impl LaneClient {
         );
         let peer = self.way.peer();
         let call = peer.append(requests.boxed());
-        // The peer answers the call once the first message is there, which may be a large one.
+        // The peer responds to the call only after it has received the first message, which may be
+        // large.
         let responses =
             self.within(Lane::Log, APPEND_ANSWER_MAX, RPCTypes::AppendEntries, call).await?;
         let answers = AppendAnswers { client: self, term, responses, window, index: None };
@@ -69,19 +70,19 @@ impl LaneClient {
     }
 }
 
-/// The answers of a peer to one stream.
+/// A peer's responses on one append stream.
 struct AppendAnswers<'a> {
     client: &'a LaneClient,
-    /// Of this leader.
+    /// The term of the leader that opened the stream.
     term: u64,
     responses: BoxStream<'static, Result<peer::AppendResponse, PeerError>>,
     window: Window,
-    /// Up to where the peer has the log, once it has said so.
+    /// The highest log index that the peer has acknowledged, if any.
     index: Option<u64>,
 }
 
 impl AppendAnswers<'_> {
-    /// The next answer; `None` at the end of the stream.
+    /// Returns the next append result, or `None` at the end of the stream.
     async fn next(&mut self) -> Option<AppendAnswer> {
         let response = self.response().await?;
         self.client.report(Lane::Log, response.as_ref().err());
@@ -103,7 +104,7 @@ impl AppendAnswers<'_> {
             if let Ok(next) = tokio::time::timeout(LOOK_INTERVAL, self.responses.next()).await {
                 return next;
             }
-            // No answer is pending: the log is idle.
+            // If no response is pending, the log is idle and the timeout does not run.
             waited = if self.window.is_empty() { Duration::ZERO } else { waited + LOOK_INTERVAL };
             if waited >= APPEND_ANSWER_MAX {
                 let text = "an append was not answered in time".to_owned();
@@ -115,8 +116,8 @@ impl AppendAnswers<'_> {
         }
     }
 
-    /// *Errors*: the peer needs entries that are given up. A stream holds the log back as long as
-    /// it lasts, so it must end.
+    /// Fails if the peer needs entries that are due to be purged. An open stream prevents the
+    /// purge, so the stream must end.
     fn check_log(&self) -> Result<(), PeerError> {
         match self.index {
             Some(index) if self.client.shared.log_floor.is_above(index) => {
@@ -128,7 +129,7 @@ impl AppendAnswers<'_> {
     }
 }
 
-/// What is on the way to a peer and not answered: bounded in messages and in bytes.
+/// Limits the number and total size of unacknowledged append requests to a peer.
 #[derive(Clone)]
 struct Window {
     messages: Arc<Semaphore>,

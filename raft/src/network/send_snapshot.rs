@@ -1,7 +1,7 @@
-//! Sends this member's state to a peer that the log cannot bring up any more.
+//! Sends a snapshot of this member's state to a peer that can no longer catch up from the log.
 //!
-//! Invariants: no copy is made for a peer that does not answer; a transfer lasts as long as it
-//! needs while bytes move. Must not know: sockets, what the files hold.
+//! Invariants: no checkpoint is created for a peer that does not respond; a transfer has no
+//! deadline as long as it makes progress. Must not know: sockets, the contents of the files.
 
 use std::pin::pin;
 use std::sync::Arc;
@@ -17,16 +17,17 @@ use crate::snapshot::OutgoingSnapshot;
 use crate::snapshot::state_copies::{StateCopies, StateCopy};
 use crate::types::{RaftLogId, Vote};
 
-/// A small answer comes within this time, on a connection that may have to be made.
+/// The timeout for a small RPC, including the time needed to connect.
 const ANSWER_MAX: Duration = Duration::from_secs(5);
 
-/// How often a transfer is looked at.
+/// The interval at which a snapshot transfer is checked for progress.
 const LOOK_INTERVAL: Duration = Duration::from_secs(10);
 
 impl LaneClient {
     /// Sends the state as of `position` or later. Returns once the peer has installed it.
     ///
-    /// *Errors*: the attempt must be repeated, after a pause; it then goes on where this one ended.
+    /// *Errors*: the caller must retry after a backoff; the retry resumes where this attempt
+    /// stopped.
     pub(crate) async fn send_snapshot(
         &self,
         copies: &StateCopies,
@@ -45,7 +46,8 @@ impl LaneClient {
         vote: Vote,
     ) -> Result<SnapshotResponse, PeerError> {
         let (peer, header) = (self.way.peer(), self.shared.identity.header_to(self.target()));
-        // Order: a copy flushes and links the whole database, so the peer is asked first.
+        // Order: check first that the peer responds, because creating a checkpoint flushes and
+        // hard-links the whole database.
         let question = HelloRequest { header: Some(header.clone()) };
         soon(peer.hello(question)).await?;
         let copy = copies.reaching(position).await;
@@ -65,8 +67,8 @@ async fn soon<T>(call: impl Future<Output = Result<T, PeerError>>) -> Result<T, 
     tokio::time::timeout(ANSWER_MAX, call).await.unwrap_or_else(|_| Err(late()))
 }
 
-/// Waits for a transfer until its copy has not been read for long: after the last piece the peer
-/// still installs it.
+/// Waits for a transfer, and fails once its checkpoint has not been read for a long time. The
+/// timeout is long because the peer still has to install the snapshot after the last chunk.
 async fn while_it_moves<T>(
     copy: &StateCopy,
     transfer: impl Future<Output = Result<T, PeerError>>,

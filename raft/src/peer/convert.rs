@@ -1,7 +1,8 @@
-//! openraft's requests and answers as the messages of `proto::peer`, and back.
+//! Converts between openraft's requests and responses and the messages of `proto::peer`.
 //!
-//! Invariant: what a peer sends is checked here; a message that lacks what it must carry is an
-//! error, never a default; terms and indexes leave room for those that must follow them.
+//! Invariant: messages from peers are validated here. A missing required field is an error, never a
+//! default, and terms and indexes must be small enough that later values cannot overflow.
+//!
 //! Must not know: connections, identities.
 
 use openraft::raft::{
@@ -18,7 +19,7 @@ use crate::types::{
     entry_to_message, log_id, vote,
 };
 
-/// A message that lacks a part, or holds one that cannot be read.
+/// Returns the error for a peer message with a missing or invalid field.
 pub(crate) fn malformed(what: &str) -> PeerError {
     PeerError::Refused(format!("malformed message: {what}"))
 }
@@ -27,16 +28,16 @@ pub(crate) fn log_id_to_message(id: &RaftLogId) -> peer::LogId {
     peer::LogId { term: id.leader_id.term, index: id.index }
 }
 
-/// A place in a log as a peer names it.
+/// Converts a log ID from a peer's message.
 ///
-/// *Errors*: it is beyond [`limits::TERM_MAX`] or [`limits::LOG_INDEX_MAX`].
+/// *Errors*: the ID exceeds [`limits::TERM_MAX`] or [`limits::LOG_INDEX_MAX`].
 fn log_id_from_message(message: &peer::LogId) -> Result<RaftLogId, PeerError> {
     check_term(message.term)?;
     check_index(message.index)?;
     Ok(log_id(message.term, message.index))
 }
 
-/// A place that may be left out.
+/// Converts an optional log ID from a peer's message.
 fn some_log_id(message: Option<&peer::LogId>) -> Result<Option<RaftLogId>, PeerError> {
     message.map(log_id_from_message).transpose()
 }
@@ -233,7 +234,7 @@ pub(crate) fn snapshot_meta(begin: &peer::SnapshotBegin) -> Result<SnapshotMeta,
     let since = some_log_id(stored.log_id.as_ref())?;
     let last = some_log_id(begin.last_log_id.as_ref())?;
     let vote = vote_from_message(begin.vote.as_ref())?;
-    // The core takes it for the end of the world, and itself out of it.
+    // openraft would treat such a snapshot as a fatal error and shut down.
     if last.as_ref().is_some_and(|last| last.leader_id.term > vote.leader_id.term) {
         return Err(malformed("a snapshot of a later term than its leader's"));
     }

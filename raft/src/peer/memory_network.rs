@@ -1,9 +1,8 @@
-//! A network in memory, whose links can be cut one way or both: for tests and simulation.
+//! An in-memory network for tests and simulation, whose links can be cut in one or both directions.
 //!
-//! Invariants: a call over a cut link fails at once or, when the cut comes while it is under way,
-//! has no answer; streams end when their link is cut. Nothing is delayed, lost in part or
-//! reordered.
-//! Must not know: what a call says.
+//! Invariants: a call over a cut link fails immediately; a call in flight when its link is cut gets
+//! no response; streams end when their link is cut. Messages are never delayed, truncated or
+//! reordered. Must not know: the contents of a call.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::future::Future;
@@ -20,7 +19,7 @@ use tokio::sync::watch;
 use super::{Lane, PeerAddress, PeerAnswer, PeerAnswers, PeerHandler, Transport};
 use crate::errors::PeerError;
 
-/// The network. Clones share it.
+/// An in-memory network between members. Clones share the same network.
 #[derive(Clone)]
 pub struct MemoryNetwork {
     state: Arc<watch::Sender<Topology>>,
@@ -31,7 +30,8 @@ pub struct MemoryNetwork {
 struct Topology {
     addresses: BTreeMap<String, u64>,
     cut: BTreeSet<(u64, u64)>,
-    /// The first member cannot call the second, but can be called by it.
+    /// Pairs in which the first member cannot call the second, although calls in the other
+    /// direction work.
     blocked: BTreeSet<(u64, u64)>,
 }
 
@@ -42,12 +42,12 @@ impl Default for MemoryNetwork {
 }
 
 impl MemoryNetwork {
-    /// An empty network.
+    /// Creates an empty network.
     pub fn new() -> Self {
         Self::default()
     }
 
-    /// The network as `member` sees it; its peers reach it under `peer_urls`.
+    /// Returns the transport for `member`, and registers `peer_urls` as the member's addresses.
     pub fn transport(&self, member: MemberId, peer_urls: &[String]) -> Arc<dyn Transport> {
         self.state.send_modify(|state| {
             state.addresses.extend(peer_urls.iter().map(|url| (url.clone(), member.0)));
@@ -63,7 +63,7 @@ impl MemoryNetwork {
     /// Takes `member` off the network.
     pub fn detach(&self, member: MemberId) {
         self.handlers.lock().remove(&member.0);
-        // Streams look again.
+        // Wake open streams so that they recheck their link.
         self.state.send_modify(|_| {});
     }
 
@@ -79,7 +79,7 @@ impl MemoryNetwork {
         });
     }
 
-    /// Cuts everything that `from` sends to `to`.
+    /// Cuts the link from `from` to `to`.
     pub fn cut(&self, from: MemberId, to: MemberId) {
         self.state.send_modify(|state| {
             state.cut.insert((from.0, to.0));
@@ -139,7 +139,7 @@ impl Transport for MemoryTransport {
     }
 }
 
-/// One member's way to another.
+/// A connection from one member to another.
 struct Link {
     network: MemoryNetwork,
     from: u64,
@@ -148,7 +148,8 @@ struct Link {
 }
 
 impl Link {
-    /// The member at the address; behind a proxy it may not be the intended one.
+    /// Returns the ID of the member at the address. Behind a proxy, this may not be the intended
+    /// member.
     fn receiver(&self) -> u64 {
         let state = self.network.state.borrow();
         let found = self.peer_urls.iter().find_map(|url| state.addresses.get(url));

@@ -1,11 +1,11 @@
-//! The calls members make to each other, and the seam over which they travel.
+//! The RPCs between members, and the transport interface that carries them.
 //!
-//! A remote peer is used through the same trait a member serves: [`PeerHandler`]. A transport joins
-//! the two ends, over sockets in production, in memory in tests.
+//! A member calls a remote peer through the same trait that it serves: [`PeerHandler`]. A transport
+//! connects the two ends, over sockets in production and in memory in tests.
 //!
-//! Invariants: answers of an append stream come in the order of its requests; a handler checks the
-//! identities of each call, so a transport need not be trusted with them.
-//! Must not know: sockets, gRPC, openraft.
+//! Invariants: the responses of an append stream arrive in request order; the handler checks the
+//! identities in each call, so the transport does not have to. Must not know: sockets, gRPC,
+//! openraft.
 
 pub(crate) mod convert;
 pub(crate) mod memory_network;
@@ -22,38 +22,39 @@ use store::MemberId;
 use crate::errors::PeerError;
 use url::PeerUrl;
 
-/// The answer to a call, when it comes.
+/// A future that resolves to the response of a peer call.
 pub type PeerAnswer<'a, T> = BoxFuture<'a, Result<T, PeerError>>;
 
-/// The answers to a stream of requests, in their order.
+/// The responses to a stream of peer requests, in request order.
 pub type PeerAnswers<T> = BoxStream<'static, Result<T, PeerError>>;
 
-/// Which of a peer's connections a call takes, so that none waits behind another's bytes.
+/// Selects which of the connections to a peer a call uses, so that one kind of traffic never queues
+/// behind another.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum Lane {
-    /// Heartbeats, votes and the confirmation of reads: small and urgent.
+    /// The lane for small, urgent messages: heartbeats, votes and read confirmations.
     Heartbeat,
-    /// Replication of the log.
+    /// The lane for log replication.
     Log,
-    /// Snapshots: large and patient.
+    /// The lane for snapshots, which are large and can tolerate delay.
     Snapshot,
-    /// Commands and questions that a follower hands to the leader.
+    /// The lane for commands and queries that a follower forwards to the leader.
     Requests,
 }
 
-/// Where a peer is.
+/// The ID and URLs of a peer.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct PeerAddress {
-    /// Its id; 0 while it is not known (only for [`PeerHandler::hello`]).
+    /// The peer's member ID, or 0 if it is not known yet (only for [`PeerHandler::hello`]).
     pub member_id: MemberId,
-    /// Its peer URLs, tried in turn.
+    /// The peer's URLs, which are tried in order.
     pub peer_urls: Vec<String>,
 }
 
-/// The way to the peers.
+/// Provides connections to peers.
 pub trait Transport: Send + Sync {
-    /// A handle on one lane to a peer. Connects when first used, and again whenever it must; a peer
-    /// that does not run yet is normal.
+    /// Returns a handle for calling a peer on one lane. The handle connects on first use and
+    /// reconnects as needed; it is normal for the peer not to be running yet.
     fn peer(&self, address: &PeerAddress, lane: Lane) -> Arc<dyn PeerHandler>;
 
     /// Looks up the host name in `url`.
@@ -64,10 +65,10 @@ pub trait Transport: Send + Sync {
     }
 }
 
-/// What one member can ask another.
+/// The RPCs that one member can send to another.
 ///
-/// *Errors*: [`PeerError`] says whether the call may have been handled.
-/// *Cancellation*: dropping a future abandons the call; the peer may still handle it.
+/// *Errors*: [`PeerError`] indicates whether the call may have been handled. *Cancellation*:
+/// dropping a future abandons the call; the peer may still handle it.
 pub trait PeerHandler: Send + Sync {
     /// Replicates entries. The first request carries the header.
     fn append(
@@ -75,16 +76,16 @@ pub trait PeerHandler: Send + Sync {
         requests: BoxStream<'static, peer::AppendRequest>,
     ) -> PeerAnswer<'_, PeerAnswers<peer::AppendResponse>>;
 
-    /// One append without a stream.
+    /// Sends a single append request, as a heartbeat, without opening a stream.
     fn heartbeat(&self, request: peer::AppendRequest) -> PeerAnswer<'_, peer::AppendResponse>;
 
-    /// Asks for a vote.
+    /// Requests a vote.
     fn vote(&self, request: peer::VoteRequest) -> PeerAnswer<'_, peer::VoteResponse>;
 
-    /// Asks whether a vote would be granted, without any effect.
+    /// Checks whether the peer would grant a vote, without changing its state.
     fn pre_vote(&self, request: peer::VoteRequest) -> PeerAnswer<'_, peer::VoteResponse>;
 
-    /// Sends a whole snapshot; answered when it is installed.
+    /// Sends a complete snapshot. The peer responds once it has installed the snapshot.
     fn snapshot(
         &self,
         chunks: BoxStream<'static, peer::SnapshotChunk>,
@@ -96,16 +97,16 @@ pub trait PeerHandler: Send + Sync {
         request: peer::TransferLeaderRequest,
     ) -> PeerAnswer<'_, peer::TransferLeaderResponse>;
 
-    /// Hands a command to the leader. Answered when it is applied there.
+    /// Forwards a command to the leader, which responds once it has applied the command.
     fn propose(&self, request: peer::ProposeRequest) -> PeerAnswer<'_, peer::ProposeResponse>;
 
-    /// Asks the leader how far a read must have applied.
+    /// Requests from the leader the log index that must be applied before a linearizable read.
     fn read_index(
         &self,
         request: peer::ReadIndexRequest,
     ) -> PeerAnswer<'_, peer::ReadIndexResponse>;
 
-    /// Asks the leader what only it can answer.
+    /// Sends a request that only the leader can handle.
     fn ask_leader(
         &self,
         request: peer::AskLeaderRequest,
@@ -115,8 +116,10 @@ pub trait PeerHandler: Send + Sync {
     fn hello(&self, request: peer::HelloRequest) -> PeerAnswer<'_, peer::HelloResponse>;
 }
 
-/// Answers calls that only a leader can answer, of which this room knows nothing (leases, members).
+/// Handles leader-only requests whose contents this crate does not interpret, such as lease and
+/// member requests.
 pub trait LeaderCalls: Send + Sync {
-    /// Answers `request`, whose identities were checked. Refuses when this member does not lead.
+    /// Handles `request`, whose identities have already been checked. Rejects it if this member is
+    /// not the leader.
     fn answer(&self, request: peer::AskLeaderRequest) -> BoxFuture<'_, peer::AskLeaderResponse>;
 }

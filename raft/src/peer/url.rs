@@ -1,14 +1,14 @@
-//! A peer URL as an address: two texts that lead to the same place are equal.
+//! Normalized peer URLs: two spellings of the same address compare equal.
 //!
-//! Must not know: the addresses of names. The code that resolves one passes it in with
-//! [`PeerUrl::at`].
+//! Must not know: the addresses of host names. The code that resolves a name passes the address in
+//! with [`PeerUrl::at`].
 
 use std::net::IpAddr;
 
-/// A peer URL without the ways in which one address can be written.
+/// A peer URL, normalized so that different spellings of one address are equal.
 ///
-/// *Source*: etcd compares its peers' URLs so; it has no port without a number, which is that of
-/// the scheme here.
+/// *Source*: etcd compares peer URLs this way. etcd does not allow a URL without a port; here the
+/// port defaults to that of the scheme.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct PeerUrl {
     scheme: String,
@@ -19,14 +19,15 @@ pub struct PeerUrl {
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 enum Host {
     Address(IpAddr),
-    /// In small letters.
+    /// A host name, in lower case.
     Name(String),
-    /// Of a unix socket; or all that follows the scheme, when it cannot be read.
+    /// The path of a Unix socket, or everything after the scheme if the URL cannot be parsed.
     Path(String),
 }
 
 impl PeerUrl {
-    /// Reads a URL that was checked before; any other text is equal to itself alone.
+    /// Parses a URL that has already been validated. An unparsable string compares equal only to
+    /// itself.
     pub fn read(url: &str) -> Self {
         let (scheme, rest) = url.trim().split_once(':').unwrap_or(("", url));
         let scheme = scheme.to_ascii_lowercase();
@@ -37,7 +38,7 @@ impl PeerUrl {
             _ => return Self { scheme, host: Host::Path(rest.to_owned()), port: 0 },
         };
         let authority = rest.strip_suffix('/').unwrap_or(rest);
-        // The colons of an address in brackets are its own.
+        // Colons inside a bracketed IPv6 address do not separate a port.
         let (host, port) = match authority.rsplit_once(':') {
             Some((host, port)) if !port.contains(']') => (host, port),
             _ => (authority, ""),
@@ -54,9 +55,9 @@ impl PeerUrl {
         Self { scheme, host, port }
     }
 
-    /// The name that stands where an address could, with its port.
+    /// Returns the host name and port if the host is a name that needs resolving.
     ///
-    /// Compat: `localhost` is one of them and is never looked up.
+    /// Compat: `localhost` is treated like an address and is never looked up.
     pub fn name(&self) -> Option<(&str, u16)> {
         match &self.host {
             Host::Name(name) if name != "localhost" => Some((name, self.port)),
@@ -64,26 +65,27 @@ impl PeerUrl {
         }
     }
 
-    /// True for `localhost`, which is this machine at both families' own addresses.
+    /// Returns whether the host is `localhost`, which stands for both the IPv4 and the IPv6
+    /// loopback address.
     pub fn is_localhost(&self) -> bool {
         matches!(&self.host, Host::Name(name) if name == "localhost")
     }
 
-    /// The same URL with the address of its name.
+    /// Returns this URL with its host replaced by `address`.
     #[must_use]
     pub fn at(self, address: IpAddr) -> Self {
         Self { host: Host::Address(address.to_canonical()), ..self }
     }
 
-    /// The addresses of several URLs, in an order that does not depend on how they are written.
+    /// Parses several URLs and sorts them, so that the order does not depend on their spelling.
     pub fn read_all<'a>(urls: impl IntoIterator<Item = &'a str>) -> Vec<Self> {
         let mut all: Vec<_> = urls.into_iter().map(Self::read).collect();
         all.sort();
         all
     }
 
-    /// Whether two lists lead to the same places. Each URL is given at all addresses that its name
-    /// has; one in common is enough.
+    /// Returns whether two URL lists refer to the same endpoints. Each URL is given as the list of
+    /// its resolved addresses, and two URLs match if they share one address.
     pub fn lead_to_the_same(one: &[Vec<Self>], other: &[Vec<Self>]) -> bool {
         let is_among = |url: &Vec<Self>, others: &[Vec<Self>]| {
             others.iter().any(|other| other.iter().any(|place| url.contains(place)))

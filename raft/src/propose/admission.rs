@@ -1,7 +1,8 @@
-//! Back-pressure: how many commands and bytes are queued, not committed or not applied.
+//! Back-pressure: limits the number and size of commands that are queued, uncommitted or unapplied.
 //!
 //! Invariant: each permit is released exactly once, whatever the command's outcome.
-//! Must not know: what a command says.
+//!
+//! Must not know: the contents of a command.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -9,7 +10,7 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use crate::errors::ProposeError;
 use crate::limits;
 
-/// Counts what this member has admitted and not finished. Clones share the counts.
+/// Counts the commands that this member has admitted and not yet finished. Clones share the counts.
 #[derive(Clone, Default)]
 pub(crate) struct Admission {
     counts: Arc<Counts>,
@@ -33,7 +34,7 @@ impl Default for Counts {
     }
 }
 
-/// Room for one command, given back when dropped.
+/// A reservation of capacity for one command, released when dropped.
 pub(crate) struct Permit {
     counts: Arc<Counts>,
     commands: usize,
@@ -54,7 +55,7 @@ impl Drop for Permit {
 }
 
 impl Permit {
-    /// Joins `other` into this one: a batch holds one permit for all its commands.
+    /// Merges `other` into this permit, so that a batch holds one permit for all its commands.
     pub(crate) fn join(&mut self, mut other: Permit) {
         self.commands += std::mem::take(&mut other.commands);
         self.bytes += std::mem::take(&mut other.bytes);
@@ -67,15 +68,15 @@ impl Admission {
         self.counts.bytes_max.store(bytes_max, Ordering::Relaxed);
     }
 
-    /// Admits a command of `bytes`. Urgent ones (lease revokes) are admitted above the limit, so
-    /// that leases end even when clients keep the queue full.
+    /// Admits a command of `bytes` bytes. Urgent commands (lease revokes) are admitted above the
+    /// limit, so that leases expire even if clients keep the queue full.
     ///
     /// *Errors*: [`ProposeError::TooLarge`], [`ProposeError::TooManyRequests`].
     pub(crate) fn admit(&self, bytes: usize, urgent: bool) -> Result<Permit, ProposeError> {
         if bytes > limits::COMMAND_BYTES_MAX {
             return Err(ProposeError::TooLarge);
         }
-        // Added first and checked afterwards: two callers can then not both take the last place.
+        // Increment first and check afterwards, so that two callers cannot both take the last slot.
         let commands_before = self.counts.commands.fetch_add(1, Ordering::Relaxed);
         let bytes_before = self.counts.bytes.fetch_add(bytes, Ordering::Relaxed);
         let permit = Permit { counts: self.counts.clone(), commands: 1, bytes };
@@ -88,12 +89,12 @@ impl Admission {
         Ok(permit)
     }
 
-    /// Commands admitted and not finished.
+    /// Returns the number of admitted commands that have not finished.
     pub(crate) fn commands(&self) -> usize {
         self.counts.commands.load(Ordering::Relaxed)
     }
 
-    /// Bytes of commands admitted and not finished.
+    /// Returns the total bytes of admitted commands that have not finished.
     pub(crate) fn bytes(&self) -> usize {
         self.counts.bytes.load(Ordering::Relaxed)
     }

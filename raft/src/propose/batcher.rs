@@ -1,14 +1,15 @@
-//! Joins waiting commands into log entries.
+//! Batches pending commands into log entries.
 //!
-//! A batch goes out as soon as fewer than `BATCHES_UNCOMMITTED_MAX` are on their way: at depth one
-//! that is at once, under load everything that arrived while the disk and the network were busy
-//! travels together. There is no timer and no fixed count. Nothing goes out while too much waits
-//! for this member's own log disk.
+//! A batch is submitted as soon as fewer than `BATCHES_UNCOMMITTED_MAX` batches are uncommitted. A
+//! lone command is therefore submitted immediately; under load, all commands that arrived while the
+//! disk and the network were busy share one entry. There is no timer and no fixed batch size.
+//! Nothing is submitted while this member's log has too many unsynced bytes.
 //!
-//! Invariants: an admitted command ends in exactly one of: applied, certainly not accepted (its
-//! waiter is notified), outcome unknown. A command is written in the term it is bound to, or not at
-//! all. Lease revokes go first, since a full queue must not keep leases alive.
-//! Must not know: what commands say, beyond which of them are revokes.
+//! Invariants: an admitted command has exactly one outcome: applied, certainly not accepted (its
+//! waiter is notified), or unknown. A command is written in the term it is bound to, or not at all.
+//! Lease revokes go first, because a full queue must not keep leases alive.
+//!
+//! Must not know: the contents of commands, except which are revokes.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -30,7 +31,7 @@ use crate::limits;
 use crate::log::{LogLimits, RunningLog};
 use crate::types::{Callback, EncodedBatch, TypeConfig};
 
-/// The way into the log. Clones share the queue.
+/// The queue through which commands enter the Raft log. Clones share the queue.
 #[derive(Clone)]
 pub(crate) struct Batcher {
     shared: Arc<BatcherState>,
@@ -38,9 +39,9 @@ pub(crate) struct Batcher {
 
 struct BatcherState {
     queue: Mutex<Queue>,
-    /// Rung when a command arrives, a batch commits or the batcher closes.
+    /// Wakes the batcher task when a command arrives, a batch commits or the batcher closes.
     bell: Notify,
-    /// Whether a proposer is still going to ring `bell` for the newest commands.
+    /// Whether a proposer is still going to notify `bell` for the newest commands.
     ring_is_owed: AtomicBool,
     closed: AtomicBool,
     admission: Admission,
@@ -62,7 +63,7 @@ struct Queue {
 
 struct QueuedCommand {
     command: Command,
-    /// The only term in which it may be written.
+    /// The only term in which the command may be written.
     term: u64,
     bytes: usize,
     permit: Permit,
@@ -123,7 +124,7 @@ impl Batcher {
         BatcherPause(&self.shared)
     }
 
-    /// Refuses what is queued and everything later.
+    /// Closes the batcher, failing all queued commands and rejecting later ones.
     pub(crate) fn close(&self) {
         self.shared.closed.store(true, Ordering::Release);
         let mut queue = self.shared.queue.lock();
@@ -135,7 +136,7 @@ impl Batcher {
         self.shared.bell.notify_one();
     }
 
-    /// Feeds openraft until the batcher closes. One task runs it.
+    /// Submits batches to openraft until the batcher closes. Exactly one task runs this function.
     pub(crate) async fn run(self, raft: Raft) {
         while !self.shared.closed.load(Ordering::Acquire) {
             self.shared.log.backlog().below(self.shared.unsynced_bytes_max).await;
@@ -157,7 +158,7 @@ impl Batcher {
         let mut ids = Vec::with_capacity(taken.len());
         let mut commands = Vec::with_capacity(taken.len());
         let mut permits: Option<Permit> = None;
-        // A batch is of one term.
+        // All commands in a batch have the same term.
         let term = taken.first().map_or(0, |queued| queued.term);
         for queued in taken {
             ids.push(id_of(&queued.command));
@@ -175,12 +176,12 @@ impl Batcher {
     }
 }
 
-/// Keeps new batches out of the log while it lives.
+/// A guard that prevents new batches from being submitted while it exists.
 #[must_use]
 pub(crate) struct BatcherPause<'a>(&'a BatcherState);
 
 impl BatcherPause<'_> {
-    /// Whether every batch from before the pause is committed or has failed.
+    /// Returns whether every batch from before the pause has committed or failed.
     pub(crate) fn is_drained(&self) -> bool {
         self.0.queue.lock().batches_uncommitted == 0
     }
@@ -193,13 +194,14 @@ impl Drop for BatcherPause<'_> {
     }
 }
 
-/// Rings when it is dropped, if it is the one that owes it.
+/// A guard that wakes the batcher task when dropped, unless an earlier guard is already responsible
+/// for the wake-up.
 #[must_use]
 pub(crate) struct Ring<'a>(Option<&'a BatcherState>);
 
 impl Ring<'_> {
-    /// Rings after the other tasks of this thread that are ready have had their turn. A ring wakes
-    /// another thread, which would begin with the first of their commands alone.
+    /// Yields to the other ready tasks of this thread before waking the batcher. The batcher runs
+    /// on another thread, and would otherwise start a batch with only the first of their commands.
     pub(crate) async fn after_others(self) {
         if self.0.is_some() {
             tokio::task::yield_now().await;
@@ -217,7 +219,7 @@ impl Drop for Ring<'_> {
 }
 
 impl Queue {
-    /// The next batch, if one may go out; it counts as uncommitted from here on.
+    /// Takes the next batch if one may be submitted, and counts it as uncommitted.
     fn take_batch(&mut self) -> Option<Vec<QueuedCommand>> {
         if self.pauses > 0 || self.batches_uncommitted >= limits::BATCHES_UNCOMMITTED_MAX {
             return None;
@@ -255,8 +257,8 @@ fn take_into(
     }
 }
 
-/// What a batch on its way owes: its place among the uncommitted, its permits, and word to its
-/// waiters if it never arrives.
+/// Tracks an in-flight batch: releases its uncommitted slot and its permits, and notifies its
+/// waiters if the batch fails.
 struct Ticket {
     batcher: Batcher,
     ids: Vec<u64>,

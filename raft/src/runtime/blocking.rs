@@ -1,4 +1,4 @@
-//! Runs work that blocks on a disk, either on the blocking threads or in place.
+//! Runs work that blocks on a disk, either on the blocking threads or inline.
 //!
 //! Must not know: what the work is.
 
@@ -7,16 +7,16 @@ use std::io;
 /// Runs blocking work.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum BlockingRunner {
-    /// On tokio's blocking threads, away from the runtime.
+    /// Runs the work on tokio's blocking threads, off the async runtime.
     Threads,
-    /// In place: simulation has no threads, and its files do not block.
+    /// Runs the work inline. The simulation has no threads, and its files do not block.
     Inline,
 }
 
 impl BlockingRunner {
-    /// Runs `work` to its end, also when the returned future is dropped.
+    /// Runs `work` to completion, even if the returned future is dropped.
     ///
-    /// *Errors*: the runtime shuts down, or the work panicked.
+    /// *Errors*: the runtime is shutting down, or the work panicked.
     pub(crate) async fn run<T: Send + 'static>(
         self,
         work: impl FnOnce() -> T + Send + 'static,

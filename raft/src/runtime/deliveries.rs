@@ -1,19 +1,19 @@
-//! Delivers answers in batches to waiters on other threads.
+//! Delivers responses in batches to waiters on other threads.
 //!
-//! Invariant: a thread is woken once for all of its answers: each wake from another thread is a
-//! system call.
+//! Invariant: a thread is woken once for all of its responses, because each cross-thread wake-up is
+//! a system call.
 //!
-//! Must not know: what is answered.
+//! Must not know: the contents of the responses.
 
 use tokio::runtime::Handle;
 use tokio::sync::oneshot;
 
-/// An answer and the channel to its waiter.
+/// A response and the channel to its waiter.
 type Delivery<T> = (oneshot::Sender<T>, T);
 
-/// Answers that were found together, by the runtimes on which they are waited for.
+/// A batch of responses, grouped by the runtime on which their waiters run.
 pub(crate) struct Deliveries<T> {
-    /// The runtime that this runs on, if it is one: its own tasks need no system call.
+    /// The current runtime, if any. Waking its own tasks needs no system call.
     here: Option<Handle>,
     by_runtime: Vec<(Handle, Vec<Delivery<T>>)>,
 }
@@ -25,7 +25,8 @@ impl<T> Default for Deliveries<T> {
 }
 
 impl<T: Send + 'static> Deliveries<T> {
-    /// Answers one of them, at once or with [`Deliveries::send`]. It may have gone away.
+    /// Delivers a response immediately, or queues it for [`Deliveries::send`] if the waiter is on
+    /// another runtime. The waiter may be gone.
     pub(crate) fn add(&mut self, runtime: Option<Handle>, sender: oneshot::Sender<T>, answer: T) {
         let is_here =
             |runtime: &Handle| self.here.as_ref().is_some_and(|here| here.id() == runtime.id());
@@ -39,7 +40,7 @@ impl<T: Send + 'static> Deliveries<T> {
         }
     }
 
-    /// Sends what is left.
+    /// Sends the queued responses, with one task per runtime.
     pub(crate) fn send(self) {
         for (runtime, answers) in self.by_runtime {
             drop(runtime.spawn(async move {

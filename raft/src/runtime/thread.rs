@@ -1,13 +1,14 @@
-//! The runtime of the consensus core: one thread of its own, apart from those that serve clients.
+//! The async runtime of the Raft core: a dedicated thread, separate from the threads that serve
+//! clients.
 //!
-//! Must not know: what runs on it.
+//! Must not know: which tasks run on it.
 
 use std::io;
 
 use tokio::runtime::{Builder, Handle};
 use tokio::sync::oneshot;
 
-/// A single-threaded runtime on an OS thread of its own; ends with [`RaftThread::stop`].
+/// A single-threaded runtime on a dedicated OS thread. It runs until [`RaftThread::stop`].
 pub(crate) struct RaftThread {
     handle: Handle,
     stop: Option<oneshot::Sender<()>>,
@@ -22,10 +23,10 @@ impl RaftThread {
         let (stop, stopped) = oneshot::channel();
         let (end, ended) = oneshot::channel();
         std::thread::Builder::new().name("engram-raft".to_owned()).spawn(move || {
-            // An error means that the owner is gone: a stop as well.
+            // An error means that the owner was dropped, which also stops the thread.
             drop(runtime.block_on(stopped));
-            // Tasks that are left (connections of peers) are dropped; a blocked disk is not waited
-            // for.
+            // Drop the remaining tasks, such as peer connections, without waiting for blocked disk
+            // I/O.
             runtime.shutdown_background();
             let _owner_is_gone = end.send(());
         })?;
@@ -36,7 +37,7 @@ impl RaftThread {
         &self.handle
     }
 
-    /// Ends the thread and waits for it.
+    /// Stops the thread and waits for it to exit.
     pub(crate) async fn stop(mut self) {
         drop(self.stop.take());
         if let Some(ended) = self.ended.take() {

@@ -1,7 +1,8 @@
-//! Snapshots on the wire: a checkpoint's files in pieces, each with its checksum, and back.
+//! The wire format of snapshots: splits a checkpoint's files into checksummed chunks and
+//! reassembles them.
 //!
-//! Invariants: memory is bounded by a few pieces; what is announced is what was read from the
-//! finished checkpoint; nothing becomes current before every file agrees with its announcement.
+//! Invariants: only a few chunks are in memory at a time; the announced metadata is read from the
+//! finished checkpoint; a snapshot is installed only after every file matches its announcement.
 //! Must not know: connections, openraft's core.
 
 pub(crate) mod receiving;
@@ -43,13 +44,14 @@ impl OutgoingSnapshot {
         Self { copy, begin }
     }
 
-    /// The question what of it the peer has already.
+    /// Returns the offer message, which queries how much of the snapshot the peer already has.
     pub(crate) fn offer(&self) -> BoxStream<'static, peer::SnapshotChunk> {
         let offer = peer::SnapshotBegin { is_offer: true, ..self.begin.clone() };
         stream::iter([part(Part::Begin(offer))]).boxed()
     }
 
-    /// The chunks of the snapshot, without the bytes of each file that the peer already has.
+    /// Returns the chunks of the snapshot, skipping the bytes of each file that the peer already
+    /// has.
     pub(crate) fn chunks(self, held_bytes: &[u64]) -> BoxStream<'static, peer::SnapshotChunk> {
         let Self { copy, begin } = self;
         let files = copy.files().files();
@@ -66,15 +68,15 @@ impl OutgoingSnapshot {
         let data = stream::unfold(missing, move |missing| next_piece(Arc::clone(&copy), missing));
         let begin = stream::iter([part(Part::Begin(begin))]);
         let end = stream::iter([part(Part::End(peer::SnapshotEnd { total_bytes }))]);
-        // A piece that cannot be read ends the data early: the snapshot is not whole, and not
-        // installed.
+        // A read error ends the data early, so the snapshot is incomplete and the peer does not
+        // install it.
         let data = data.scan((), |(), piece| async move { piece.ok() });
         begin.chain(data).chain(end).boxed()
     }
 }
 
-/// Where the peer's copy of each file ends. An empty file counts as missing, because a length of 0
-/// does not show whether the peer has it.
+/// Returns the offset at which to resume each incomplete file. An empty file counts as missing,
+/// because a length of 0 does not show whether the peer has it.
 fn missing(files: &[CheckpointFile], held_bytes: &[u64]) -> VecDeque<TransferPosition> {
     let from = |(file, of): (usize, &CheckpointFile)| {
         let offset = held_bytes.get(file).copied().unwrap_or(0).min(of.bytes);
@@ -142,7 +144,7 @@ pub(crate) struct ReceivedSnapshot {
     pub(crate) sink: BackgroundDrop<Box<dyn CheckpointSink>>,
 }
 
-/// Where a snapshot is received.
+/// Receives a snapshot's chunk stream and writes it to local storage.
 pub(crate) struct Receiver {
     pub(crate) receiving: Arc<SnapshotReceiver>,
     pub(crate) engines: Arc<dyn Engines>,
@@ -150,9 +152,10 @@ pub(crate) struct Receiver {
 }
 
 impl Receiver {
-    /// Receives what is still missing of the files that `begin` announces.
+    /// Receives the missing parts of the files that `begin` announces.
     ///
-    /// *Errors*: the transfer must be repeated; what came is kept for it. *Cancellation*: the same.
+    /// *Errors* and *Cancellation*: the transfer must be retried, and the data received so far is
+    /// kept for the retry.
     pub(crate) async fn receive(
         &self,
         turn: &Turn<'_>,
@@ -197,7 +200,7 @@ impl Receiver {
     }
 }
 
-/// The files of an announcement.
+/// Converts the files announced in a snapshot message to checkpoint file descriptions.
 pub(crate) fn announced_files(files: Vec<peer::SnapshotFile>) -> Vec<CheckpointFile> {
     let file = |file: peer::SnapshotFile| CheckpointFile {
         name: file.name,
@@ -220,7 +223,7 @@ mod tests {
         assert_eq!(missing(&files, &[]), all);
         assert_eq!(missing(&files, &[0, 0, 0, 0]), all);
         assert_eq!(missing(&files, &[10, 0, 3]), [at(1, 0), at(2, 3), at(3, 0)]);
-        // A peer that claims more than there is has the whole.
+        // If the peer claims more bytes than a file has, the file counts as complete.
         assert_eq!(missing(&files, &[99, 99, 99, 99]), [at(1, 0)]);
     }
 }

@@ -1,16 +1,17 @@
-//! An incoming snapshot. It outlives its connection: if that breaks, the next attempt sends only
-//! the missing parts.
+//! The state of an incoming snapshot. It outlives its connection, so after a disconnect the next
+//! attempt sends only the missing parts.
 //!
 //! Invariants
-//! - There is at most one, and one attempt at a time fills it: the newest. An earlier one whose
-//!   connection broke unnoticed gives way.
-//! - A file goes on where it stopped only if it is announced again with the same name, length and
-//!   checksum; whatever else is there is removed.
-//! - A piece that comes late, out of an attempt that was given up, is not written.
-//! - An abandoned transfer is removed: after a while, or once the log has brought the member
-//!   further.
+//! - There is at most one incoming snapshot, and only the newest attempt writes to it. An earlier
+//!   attempt whose connection broke unnoticed is displaced.
+//! - A file is resumed only if it is announced again with the same name, length and checksum; all
+//!   other partial files are removed.
+//! - A late chunk from an abandoned attempt is not written.
+//! - An abandoned transfer is removed after a timeout, or once the member has caught up through the
+//!   log.
 //!
-//! Must not know: connections, openraft's core, what the files hold.
+//!
+//! Must not know: connections, openraft's core, the contents of the files.
 
 use std::sync::atomic::{AtomicU64, Ordering};
 
@@ -27,35 +28,36 @@ use crate::limits;
 use crate::peer::convert;
 use crate::types::RaftLogId;
 
-/// See the module's page.
+/// Holds the partly received snapshot across transfer attempts, and lets one attempt at a time
+/// write to it.
 #[derive(Default)]
 pub(crate) struct SnapshotReceiver {
     turn: tokio::sync::Mutex<()>,
-    /// How often the turn was asked for.
+    /// The number of transfer attempts that have requested the right to receive.
     claims: watch::Sender<u64>,
     incoming: Mutex<Option<PartialSnapshot>>,
     attempts: AtomicU64,
-    /// How far this member has committed; none in tests.
+    /// The Raft metrics, which provide this member's commit position. `None` in tests.
     metrics: Option<MetricsWatch>,
 }
 
-/// What has come so far.
+/// The part of a snapshot that has been received so far.
 pub(crate) struct PartialSnapshot {
     sink: Box<dyn CheckpointSink>,
     files: Vec<PartialFile>,
-    /// The position of the state that comes; 0: of an empty one.
+    /// The log index of the incoming snapshot, or 0 for an empty state.
     index: u64,
     attempt: u64,
     touched: Instant,
 }
 
-/// A file, and how much of it is there.
+/// A snapshot file and the number of its bytes received so far.
 struct PartialFile {
     file: CheckpointFile,
     there_bytes: u64,
 }
 
-/// The right to receive; ends when dropped.
+/// The exclusive right to receive a snapshot, released on drop.
 pub(crate) struct Turn<'a> {
     _turn: tokio::sync::MutexGuard<'a, ()>,
     claims: watch::Receiver<u64>,
@@ -63,7 +65,7 @@ pub(crate) struct Turn<'a> {
 }
 
 impl Turn<'_> {
-    /// Resolves when a newer attempt wants the turn.
+    /// Resolves when a newer transfer attempt requests the right to receive.
     pub(crate) async fn wanted(&self) {
         let mut claims = self.claims.clone();
         if claims.wait_for(|newest| *newest > self.own).await.is_err() {
@@ -73,14 +75,14 @@ impl Turn<'_> {
 }
 
 impl SnapshotReceiver {
-    /// Of a member that reports here.
+    /// Creates a receiver that reads the member's commit position from `metrics`.
     pub(crate) fn of(metrics: MetricsWatch) -> Self {
         Self { metrics: Some(metrics), ..Self::default() }
     }
 
-    /// Refuses a snapshot that contradicts this member's history: it has a later term, but is not
-    /// beyond what is committed here. The core would stop on it. A snapshot that is merely older is
-    /// not an error, and the core ignores it.
+    /// Rejects a snapshot that contradicts this member's history: it has a later term, but is not
+    /// beyond the local commit index. Such a snapshot would stop the Raft core. A snapshot that is
+    /// merely older is not an error, and the core ignores it.
     pub(crate) fn check_last(&self, last: Option<RaftLogId>) -> Result<(), PeerError> {
         let committed =
             self.metrics.as_ref().and_then(|metrics| metrics.borrow_watched().local_committed);
@@ -92,9 +94,9 @@ impl SnapshotReceiver {
         }
     }
 
-    /// Takes over from the current transfer attempt.
+    /// Takes over the right to receive from the current transfer attempt.
     ///
-    /// *Errors*: it is not given up: a snapshot is being installed.
+    /// *Errors*: the current attempt does not yield in time, because it is installing its snapshot.
     pub(crate) async fn turn(&self) -> Result<Turn<'_>, PeerError> {
         let mut own = 0;
         self.claims.send_modify(|newest| {
@@ -106,16 +108,16 @@ impl SnapshotReceiver {
         Ok(Turn { _turn: turn.map_err(busy)?, claims: self.claims.subscribe(), own })
     }
 
-    /// How many bytes of each of these files are there already.
+    /// Returns the number of bytes already received for each of `files`.
     pub(crate) fn held(&self, files: &[CheckpointFile]) -> Vec<u64> {
         let incoming = self.incoming.lock();
         let there = |file| incoming.as_ref().map_or(0, |incoming| incoming.there_bytes(file));
         files.iter().map(there).collect()
     }
 
-    /// Begins an attempt to receive these files, and gives its number.
+    /// Starts an attempt to receive `files` and returns the attempt's number.
     ///
-    /// *Errors*: the files of this member refuse; nothing is kept then.
+    /// *Errors*: a local file operation failed; the partial snapshot is then discarded.
     pub(crate) fn begin(
         &self,
         files: Vec<CheckpointFile>,
@@ -132,9 +134,10 @@ impl SnapshotReceiver {
         Ok(attempt)
     }
 
-    /// Writes a piece that an attempt brought.
+    /// Writes a chunk received by the given attempt.
     ///
-    /// *Errors*: the attempt is over. What came before is kept, unless this member's files refuse.
+    /// *Errors*: any error ends the attempt. Data received earlier is kept, unless the local write
+    /// failed.
     pub(crate) fn write(&self, attempt: u64, piece: &peer::SnapshotData) -> Result<(), PeerError> {
         if crc32c::crc32c(&piece.data) != piece.crc32c {
             return Err(PeerError::Refused("a piece was altered on its way".to_owned()));
@@ -151,9 +154,9 @@ impl SnapshotReceiver {
         written.map_err(refused)
     }
 
-    /// Takes out what is whole, to install it.
+    /// Removes and returns the complete snapshot for installation.
     ///
-    /// *Errors*: something is missing; the rest is kept.
+    /// *Errors*: the snapshot is incomplete; the data received so far is kept.
     pub(crate) fn finish(
         &self,
         attempt: u64,
@@ -172,7 +175,8 @@ impl SnapshotReceiver {
         }
     }
 
-    /// An abandoned partial snapshot, for the caller to drop on a blocking thread.
+    /// Removes and returns an abandoned partial snapshot, which the caller should drop on a
+    /// blocking thread.
     pub(crate) fn stale(&self, applied_index: u64) -> Option<PartialSnapshot> {
         let _nobody_receives = self.turn.try_lock().ok()?;
         self.incoming.lock().take_if(|incoming| {
@@ -188,7 +192,7 @@ impl PartialSnapshot {
         found.map_or(0, |arriving| arriving.there_bytes)
     }
 
-    /// Keeps the received beginnings of these files and removes all other files.
+    /// Keeps the data already received for `files` and removes all other files.
     fn goes_on_as(
         mut self,
         files: Vec<CheckpointFile>,
@@ -200,7 +204,8 @@ impl PartialSnapshot {
         Ok((self.sink, files))
     }
 
-    /// Which file a piece continues.
+    /// Returns the index of the file that a chunk continues, after checking the chunk's offset and
+    /// length.
     fn place_of(&self, piece: &peer::SnapshotData) -> Result<usize, PeerError> {
         let place = piece.file as usize;
         let arriving = self.files.get(place);
@@ -275,7 +280,7 @@ mod tests {
         receiving.write(attempt, &piece(1, 0, b"half")).expect("written");
         assert_eq!(receiving.held(&files), [5, 4]);
         assert_eq!(receiving.held(&[file("b", b"another"), files[0].clone()]), [0, 5]);
-        // Another snapshot that has one of the files.
+        // Start a different snapshot that shares one file with the first.
         let others = [file("b", b"another"), files[0].clone()];
         receiving.begin(others.to_vec(), 8, &MemoryEngines::new()).expect("begins");
         assert_eq!(receiving.held(&files), [5, 0]);

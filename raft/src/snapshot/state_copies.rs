@@ -1,9 +1,9 @@
-//! Copies of this member's state, for members that can no longer catch up from the log.
+//! Checkpoints of this member's state, for members that can no longer catch up from the log.
 //!
-//! Invariants: the newest copy is kept while a transfer may still use it, so that a broken transfer
-//! resumes instead of starting again; the log after a copy is kept as long as the copy (bounded by
-//! bytes, see `retention`); files are created and removed on threads that may block.
-//! Must not know: who gets a copy, how it travels.
+//! Invariants: the newest checkpoint is kept while a transfer may still use it, so that an
+//! interrupted transfer can resume; the log after a checkpoint is kept as long as the checkpoint
+//! (up to a byte limit, see `retention`); files are created and removed on threads that may block.
+//! Must not know: which peer receives a checkpoint, or how it is transferred.
 
 use std::io;
 use std::path::PathBuf;
@@ -21,7 +21,7 @@ use crate::runtime::blocking::{BackgroundDrop, BlockingRunner};
 use crate::types::membership::decode_membership;
 use crate::types::{RaftLogId, SnapshotMeta, StoredMembership, from_store};
 
-/// Makes the copies, and keeps the newest. Clones share it.
+/// Creates checkpoints of the state and caches the newest. Clones share the cache.
 #[derive(Clone)]
 pub(crate) struct StateCopies(Arc<CopiesState>);
 
@@ -35,9 +35,9 @@ struct CopiesState {
     kept: Mutex<Option<Arc<StateCopy>>>,
 }
 
-/// One copy; its files go with it.
+/// A checkpoint of the state. Its files are removed when it is dropped.
 pub(crate) struct StateCopy {
-    /// Position and membership, read from the finished copy.
+    /// The log position and membership, read from the finished checkpoint.
     pub(crate) meta: SnapshotMeta,
     files: BackgroundDrop<Box<dyn Checkpoint>>,
     read: Mutex<Instant>,
@@ -63,14 +63,15 @@ impl StateCopies {
         }))
     }
 
-    /// Position and membership of the copy that is kept, if one is.
+    /// Returns the log position and membership of the cached checkpoint, if there is one.
     pub(crate) fn kept(&self) -> Option<SnapshotMeta> {
         self.0.kept.lock().as_ref().map(|copy| copy.meta.clone())
     }
 
-    /// A copy that reaches at least to `position`: the one that is kept, or a new one.
+    /// Returns a checkpoint that covers at least `position`, reusing the cached checkpoint if
+    /// possible.
     pub(crate) async fn reaching(&self, position: Option<RaftLogId>) -> io::Result<Arc<StateCopy>> {
-        // Two peers that are behind at once share a copy.
+        // Hold the lock so that two peers that lag at the same time share one checkpoint.
         let _one_at_a_time = self.0.newest.lock().await;
         let kept = self.0.kept.lock().clone();
         if let Some(copy) = kept.filter(|copy| copy.meta.last_log_id >= position) {
@@ -101,13 +102,14 @@ impl StateCopies {
         })
     }
 
-    /// Lets go of a copy that has arrived.
+    /// Releases the cached checkpoint after a peer has received it.
     pub(crate) fn release(&self, arrived: &Arc<StateCopy>) {
         let kept = self.0.kept.lock().take_if(|kept| Arc::ptr_eq(kept, arrived));
         drop(kept);
     }
 
-    /// Releases a copy that is abandoned, or that the log no longer continues.
+    /// Releases the cached checkpoint if it is abandoned, or if the log entries that follow it have
+    /// been purged.
     pub(crate) fn release_stale(&self, cut_index: u64) {
         let stale = self.0.kept.lock().take_if(|kept| {
             let index = kept.meta.last_log_id.as_ref().map_or(0, |last| last.index + 1);
@@ -129,29 +131,29 @@ fn meta_of(applied: AppliedState) -> io::Result<SnapshotMeta> {
 }
 
 impl StateCopy {
-    /// Its files.
+    /// Returns the checkpoint's files.
     pub(crate) fn files(&self) -> &dyn Checkpoint {
         &**self.files
     }
 
-    /// Records that the copy was just read.
+    /// Records that the checkpoint was just read.
     pub(crate) fn touch(&self) {
         *self.read.lock() = Instant::now();
     }
 
-    /// The time since it was last read.
+    /// Returns the time since the checkpoint was last read.
     pub(crate) fn idle(&self) -> Duration {
         self.read.lock().elapsed()
     }
 }
 
-/// Counts snapshots on their way to peers. Clones share the count.
+/// Counts the snapshots that are being sent to peers. Clones share the count.
 #[derive(Clone, Default)]
 pub(crate) struct SnapshotsUnderWay {
     count: Arc<AtomicUsize>,
 }
 
-/// One snapshot on its way; ends when dropped.
+/// A guard that counts one snapshot as in progress until it is dropped.
 pub(crate) struct UnderWay {
     count: Arc<AtomicUsize>,
 }

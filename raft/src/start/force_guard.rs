@@ -1,7 +1,10 @@
-//! Lets `--force-new-cluster` act once. Left in a unit file, it would otherwise remove the members
-//! that were added since, and lose the writes that they acknowledged.
+//! Ensures that `--force-new-cluster` takes effect only once. If the flag were left in a unit file,
+//! a restart would otherwise remove the members added since, and lose the writes that they
+//! acknowledged.
 //!
-//! Invariant: after a start with the flag, it acts again only after a start without it.
+//! Invariant: after a start with the flag, the flag takes effect again only after a start without
+//! it.
+//!
 //! Must not know: how a cluster is forced.
 
 use std::io;
@@ -23,7 +26,8 @@ use crate::peer::url::PeerUrl;
 use crate::peer::{Lane, PeerAddress};
 use crate::types::{Membership, Payload};
 
-/// In the log directory: [`USED`] or [`UNUSED`]. Earlier releases did not write it.
+/// The name of the marker file in the log directory, which contains [`USED`] or [`UNUSED`]. Earlier
+/// releases did not write it.
 const FORCE_FILE: &str = "force-new-cluster";
 const USED: &[u8] = b"used\n";
 const UNUSED: &[u8] = b"unused\n";
@@ -73,7 +77,8 @@ impl ForceGuard<'_> {
     async fn reason_to_ignore(&self) -> Result<Option<&'static str>, StartError> {
         let last = self.log.clone().get_log_state().await?.last_log_id;
         let (applied, stored) = applied_state(self.apply).await?;
-        // Compat: etcd ignores it too. A member that joins would become an empty cluster.
+        // Compat: etcd also ignores the flag here. A joining member would otherwise become an empty
+        // cluster.
         if last.is_none() && applied.is_none() {
             return Ok(Some("this member has no data yet"));
         }
@@ -84,7 +89,7 @@ impl ForceGuard<'_> {
             }
             None => {}
         }
-        // An earlier release ran last, with or without the flag.
+        // There is no marker file, so an earlier release ran last, with or without the flag.
         let (was_forced, logged) = self.scan_log().await?;
         if was_forced {
             return Ok(Some("the log shows that this member has forced a new cluster already"));
@@ -117,8 +122,8 @@ impl ForceGuard<'_> {
         Ok((was_forced, last_members))
     }
 
-    /// Returns whether other voters run, and form a majority with this member. A copy of the data
-    /// directory at another address is not that member, and must not take its place.
+    /// Returns whether other voters are running and form a majority with this member. Returns false
+    /// for a copy of the data directory at another address, which is not that member.
     async fn reaches_quorum(&self, members: &Membership) -> Result<bool, StartError> {
         let (cluster_id, own) = (self.identity.cluster_id.0, self.identity.member_id.0);
         let read = |urls: &[String]| PeerUrl::read_all(urls.iter().map(String::as_str));
@@ -145,7 +150,8 @@ impl ForceGuard<'_> {
     }
 }
 
-/// Keeps a flag from an earlier recovery from splitting a cluster that was just restored.
+/// Marks the flag as used after a restore, so that a flag left from an earlier recovery cannot
+/// split the restored cluster.
 pub(crate) fn record_restore(files: &dyn LogFiles) -> io::Result<()> {
     files.write_file(FORCE_FILE, USED)
 }

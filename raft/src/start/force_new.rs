@@ -1,9 +1,10 @@
-//! Turns one member into a cluster of its own after a loss of quorum, keeping its data.
+//! Turns one member into a single-member cluster after a loss of quorum, keeping its data.
 //!
 //! Invariants: no entry of this member's log is dropped (a commit is recorded without a sync, so
 //! after a crash an acknowledged entry may not look committed); the new entry is durable before the
 //! core starts; its term has not been used by any member.
-//! Must not know: who asks for it. It runs before the core starts, so no peer is reachable.
+//!
+//! Must not know: its caller. It runs before the core starts, so no peer is reachable.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -16,10 +17,10 @@ use crate::errors::StartError;
 use crate::log::RaftLog;
 use crate::types::{Entry, Membership, Payload, PeerNode, from_store, log_id, vote};
 
-/// Ends the log in a membership of this member alone.
+/// Appends a membership entry that contains only this member.
 ///
-/// *Errors*: of the log; nothing is lost then.
-/// *Source*: etcd's `--force-new-cluster`, which drops what does not look committed.
+/// *Errors*: the log failed; no data is lost in that case. *Source*: etcd's `--force-new-cluster`,
+/// which drops the entries that do not look committed.
 pub(crate) async fn force_new_cluster(
     log: &RaftLog,
     member: MemberId,
@@ -31,7 +32,7 @@ pub(crate) async fn force_new_cluster(
     let applied = (applied.index > 0).then(|| from_store(applied));
     let kept = ends.last_log_id.max(applied);
     if let Some(kept) = kept.filter(|_| ends.last_log_id < kept) {
-        // The state is ahead of the log: the log begins again above it.
+        // The state is ahead of the log, so restart the log after the applied index.
         log.purge(kept).await?;
     }
     let voted = log.read_vote().await?.map_or(0, |vote| vote.leader_id.term);

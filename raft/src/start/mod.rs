@@ -1,9 +1,8 @@
-//! Starts a member: identity, state, log, core, tasks.
+//! Starts a member by setting up its identity, state, log, Raft core and background tasks.
 //!
-//! Invariants: a member without data asks its peers before it founds a cluster, and before its own
-//! port opens; every founding member writes the same first entry; nothing is served before the
-//! state is opened.
-//! Must not know: which parts it is given.
+//! Invariants: a member without data queries its peers before it bootstraps a cluster and before
+//! its own port opens; every initial member writes the same first entry; nothing is served before
+//! the state is opened. Must not know: the concrete implementations of its dependencies.
 
 mod force_guard;
 mod force_new;
@@ -58,10 +57,10 @@ use member_matcher::MemberMatcher;
 use vote_check::check_vote;
 
 impl Consensus {
-    /// Starts a member, from its data or again.
+    /// Starts a member, either for the first time or from its existing data.
     ///
-    /// On return the state is open and peers may call [`Consensus::peer_handler`]; there need not
-    /// be a leader yet.
+    /// On return the state is open and peers may call [`Consensus::peer_handler`]; there may not be
+    /// a leader yet.
     ///
     /// *Errors*: [`StartError`]; nothing keeps running.
     pub async fn start(
@@ -109,13 +108,13 @@ async fn start_in_scope(
     let apply = state.apply.clone();
     let started = start_on(config, parts, identity, state).await;
     if started.is_err() {
-        // Its thread closes the database, and must have done so before the program may end.
+        // The apply thread closes the database, which must happen before the process exits.
         apply.stop().await;
     }
     started
 }
 
-/// Starts on an opened state.
+/// Opens the log and starts the Raft core on an already opened state.
 async fn start_on(
     config: MemberConfig,
     parts: ConsensusParts,
@@ -226,7 +225,7 @@ async fn open_state(
     })
 }
 
-/// Reads the log back, which takes a while when it is long, and starts what drives it.
+/// Recovers the log, which is slow for a long log, and starts its driver.
 async fn open_log(
     identity: &LocalIdentity,
     parts: &ConsensusParts,
@@ -251,43 +250,44 @@ async fn open_log(
     Ok((log, running))
 }
 
-/// The configuration of openraft.
+/// Builds the openraft configuration.
 fn core_config(config: &MemberConfig) -> Result<openraft::Config, StartError> {
     let timing = config.timing;
     let lease = timing.lease_ms();
     let core = openraft::Config {
         cluster_name: config.cluster_token.clone(),
-        // `raft_clock` beats and campaigns; to openraft these are how long it waits for an answer
-        // to a heartbeat and to a request for a vote, and the leader's lease.
+        // `raft_clock` drives heartbeats and elections. openraft therefore uses these three values
+        // only as the heartbeat response timeout, the vote response timeout and the leader lease.
         enable_tick: false,
         heartbeat_interval: timing.heartbeat_answer_max_ms(),
         election_timeout_min: timing.vote_answer_max_ms(),
         election_timeout_max: lease,
-        // A leader cut off from its quorum pauses its heartbeats until those who still hear it have
-        // elected another. They need time for a heartbeat on its way, two election timeouts and
-        // the votes.
+        // A leader that has lost its quorum pauses its heartbeats, so that the members that still
+        // hear it can elect another leader. The pause covers a heartbeat in flight, two election
+        // timeouts and the voting.
         quorum_loss_probe_interval: Some(4 * lease.max(timing.election_ms)),
-        // A restarted leader stands for election like everyone.
+        // A restarted leader has to win a new election like any other member.
         enable_leader_restore: Some(false),
         snapshot_policy: SnapshotPolicy::Never,
         max_in_snapshot_log_to_keep: u64::MAX,
         install_snapshot_timeout: 3_600_000,
         max_payload_entries: limits::APPEND_ENTRIES_MAX,
-        // A first retry soon, then at most one a heartbeat: a peer that returns is found quickly.
+        // Retry quickly at first, then once per heartbeat interval, so that a recovered peer is
+        // found quickly.
         backoff: format!("10ms 20ms ...{}ms", timing.heartbeat_ms.max(20)),
         ..openraft::Config::default()
     };
     core.validate().map_err(|error| StartError::Config(error.to_string()))
 }
 
-/// Writes the first entry of a new cluster, the same on every founding member, who then stand for
-/// election. A sole voter that starts again does so at once.
+/// Writes the first entry of a new cluster, which is identical on every initial member, and starts
+/// an election. A restarted sole voter also starts an election immediately.
 async fn found_cluster(config: &MemberConfig, raft: &Raft) -> Result<(), StartError> {
     let fatal = |error: String| StartError::Consensus(error);
     let initialized = raft.is_initialized().await.map_err(|error| fatal(error.to_string()))?;
     if !initialized && config.bootstrap == Bootstrap::New {
         let nodes = config.initial_nodes();
-        // With this openraft holds the first election, too.
+        // `initialize` also starts the first election.
         return raft.initialize(nodes).await.map_err(|error| fatal(error.to_string()));
     }
     let own = *raft.node_id();
@@ -296,7 +296,8 @@ async fn found_cluster(config: &MemberConfig, raft: &Raft) -> Result<(), StartEr
         voters.eq([own])
     });
     if sole.await.map_err(|error| fatal(error.to_string()))? {
-        // With others the call is harmless only when they are gone, so it is not made.
+        // Only a sole voter elects itself immediately. With other voters, this could disrupt a
+        // running leader.
         raft.trigger().elect(false).await.map_err(|error| fatal(error.to_string()))?;
     }
     Ok(())
@@ -383,7 +384,7 @@ fn start_tasks(core: &Arc<Core>) {
     tokio::spawn(pending_voters::give_votes(Arc::clone(core)));
 }
 
-/// Reads the identity of the data directory, or makes one after asking the peers.
+/// Reads the identity of the data directory, or creates one after querying the peers.
 async fn establish_identity(
     config: &MemberConfig,
     parts: &ConsensusParts,
@@ -412,9 +413,12 @@ async fn establish_identity(
     Ok(LocalIdentity::new(identity, known))
 }
 
-/// Compat: etcd ignores the initial cluster of a member that has data; a person should know.
+/// Logs a warning if the configured initial cluster differs from the one the data directory was
+/// created with.
+///
+/// Compat: etcd ignores the initial cluster of a member that has data.
 fn warn_about_other_ids(config: &MemberConfig, identity: &Identity) {
-    // A start without founding flags yields a list of only this member.
+    // A start without bootstrap flags yields an initial cluster of only this member.
     let names_others = config.initial_cluster.len() > 1;
     if let Ok(ids) = config.static_ids()
         && names_others
@@ -442,9 +446,9 @@ async fn found(
     Ok((cluster_id, member_id))
 }
 
-/// Finds this member among those of the running cluster.
+/// Finds this member in the member list of the running cluster.
 ///
-/// Compat: etcd's checks and words.
+/// Compat: the checks and error messages are etcd's.
 async fn join(
     config: &MemberConfig,
     parts: &ConsensusParts,
@@ -473,7 +477,7 @@ async fn join(
     Ok((cluster_id, member_id))
 }
 
-/// The running cluster, for messages.
+/// Formats the running cluster's ID and members for an error message.
 fn shown(answer: &peer::HelloResponse) -> String {
     let members = answer.members.iter().map(|member| {
         let (id, urls, learner) = (member.member_id, &member.peer_urls, member.is_learner);
@@ -483,7 +487,8 @@ fn shown(answer: &peer::HelloResponse) -> String {
     format!("{{ClusterID:{:x} Members:[{members}]}}", answer.cluster_id)
 }
 
-/// What those peers say that answer within the bootstrap timeout.
+/// Sends `Hello` to the initial peers and returns the responses that arrive within the bootstrap
+/// timeout.
 async fn ask_peers(
     config: &MemberConfig,
     parts: &ConsensusParts,
@@ -507,7 +512,7 @@ async fn ask_peers(
     join_all(questions).await.into_iter().flatten().collect()
 }
 
-/// Sixteen bytes that no other data directory has.
+/// Derives a 16-byte mark that uniquely identifies a data directory.
 pub(crate) fn new_mark(seed: u64, member_id: MemberId) -> DataMark {
     use sha1::{Digest as _, Sha1};
     let mut hash = Sha1::new();

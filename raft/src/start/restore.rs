@@ -1,9 +1,9 @@
-//! Prepares the data directory of a member that starts from a state instead of a log.
+//! Prepares the data directory of a member that starts from a restored state instead of a log.
 //!
-//! Invariant: members that are restored with the same initial cluster agree on its id, on their own
-//! ids and on the first membership, as those that found a cluster do. Its entry counts as applied
-//! and given up, so that a member that is added later is sent the state, never an empty log.
-//! Must not know: where the state comes from.
+//! Invariant: members restored with the same initial cluster agree on the cluster ID, the member
+//! IDs and the first membership, like members that bootstrap a new cluster. The bootstrap entry
+//! counts as applied and purged, so a member added later receives a snapshot and never an empty
+//! log. Must not know: where the state comes from.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -19,38 +19,39 @@ use crate::types::membership::encode_membership;
 use crate::types::{Membership, PeerNode};
 use crate::{Bootstrap, MembershipRules, Retention, Timing};
 
-/// The entry that founds a cluster: every founding member writes the same one.
+/// The log ID of a cluster's bootstrap entry, which is identical on every initial member.
 const FOUNDING: LogId = LogId { term: 0, index: 1 };
 
-/// What the state of a restored member begins with.
+/// The IDs and Raft metadata that a restored member starts with.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct RestoredState {
     /// The cluster's id.
     pub cluster_id: ClusterId,
     /// The member's id.
     pub member_id: MemberId,
-    /// The entry that counts as applied.
+    /// The ID of the log entry that is treated as already applied.
     pub applied: LogId,
-    /// The membership that it brought, as the state stores it.
+    /// The initial membership, encoded as the store saves it.
     pub membership: Bytes,
 }
 
-/// The member to restore, and its cluster.
+/// The configuration of the member to restore and of its cluster.
 #[derive(Clone, Debug)]
 pub struct RestorePlan {
     /// Name of this member; found in `initial_cluster`.
     pub name: String,
-    /// Token that keeps clusters with equal URLs apart.
+    /// The token that distinguishes clusters with identical URLs.
     pub cluster_token: String,
     /// All initial members, this one among them.
     pub initial_cluster: Vec<InitialMember>,
-    /// Drawn from the system: marks the data directory.
+    /// A random seed from the operating system, used to derive the data directory's unique mark.
     pub seed: u64,
 }
 
-/// Works out the ids and the first membership.
+/// Computes the cluster ID, the member ID and the first membership of a restored member.
 ///
-/// *Errors*: [`StartError::Config`], as a member that founds a cluster would refuse it.
+/// *Errors*: [`StartError::Config`] for a configuration that bootstrapping a new cluster would also
+/// reject.
 pub fn restored(plan: &RestorePlan) -> Result<RestoredState, StartError> {
     let config = MemberConfig {
         name: plan.name.clone(),
@@ -74,10 +75,10 @@ pub fn restored(plan: &RestorePlan) -> Result<RestoredState, StartError> {
     Ok(RestoredState { cluster_id, member_id, applied: FOUNDING, membership })
 }
 
-/// The same for a member that takes the place of another system's: the ids stay, and the first
-/// membership has these voters with their peer URLs.
+/// Builds the initial state of a member that replaces a member of another system, such as etcd. The
+/// IDs are kept, and the first membership consists of `voters` with their peer URLs.
 ///
-/// *Errors*: as [`restored`].
+/// *Errors*: as for [`restored`].
 pub fn taken_over(
     cluster_id: u64,
     member_id: u64,
@@ -97,9 +98,11 @@ pub fn taken_over(
     })
 }
 
-/// Binds a fresh log directory to a restored member. Comes last: with it the member can start.
+/// Binds a fresh log directory to a restored member. This must be the last step of a restore,
+/// because the member can start afterwards.
 ///
-/// *Errors*: the directory belongs to a member already. *Durability*: on return.
+/// *Errors*: the directory already belongs to a member. *Durability*: the binding is durable on
+/// return.
 pub fn bind_restored(
     files: &dyn LogFiles,
     restored: &RestoredState,

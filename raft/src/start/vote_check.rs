@@ -1,9 +1,8 @@
 //! Detects a Raft log that is older than the state (lost or restored from a backup), or that has
 //! lost its vote.
 //!
-//! Invariant: no member starts that may have voted in a term and does not know it; openraft takes a
-//! vote that is older than its last entry for a bug of its own.
-//! Must not know: where the log and the state lie.
+//! Invariant: a member that may have forgotten a vote does not start; openraft treats a vote older
+//! than its last entry as an internal bug. Must not know: where the log and the state are stored.
 
 use openraft::RaftLogReader as _;
 use openraft::storage::RaftLogStorage as _;
@@ -31,7 +30,8 @@ pub(crate) async fn check_vote(
             "there is no vote in it, but the state was applied up to {applied}: this member \
              lost its log and its vote; it must be replaced"
         ))),
-        // A state that is ahead may have cut the log at its own place, which is of a later term.
+        // If the state is ahead of the log, the log may have been purged up to the applied
+        // position, whose term can be later than the vote.
         voted if last_term > applied.term.max(voted.map_or(0, |vote| vote.leader_id.term)) => {
             let voted = voted.map_or("there is no vote".to_owned(), |vote| {
                 format!("the last vote is from term {}", vote.leader_id.term)

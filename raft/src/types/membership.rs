@@ -1,7 +1,7 @@
-//! The encoding of a membership: in the log, in the store's applied state and in snapshots.
+//! Encodes a membership for the log, the store's applied state and snapshots.
 //!
-//! Invariant: it crosses nodes and releases, so it is protobuf; field numbers are never reused.
-//! Must not know: who wants to join or leave.
+//! Invariant: the encoding is shared between nodes and releases, so it is protobuf, and field
+//! numbers are never reused. Must not know: which members are joining or leaving.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -10,13 +10,13 @@ use prost::Message as _;
 
 use super::{Membership, PeerNode};
 
-/// The message form of a membership.
+/// The protobuf form of a membership.
 #[derive(Clone, PartialEq, prost::Message)]
 struct MembershipMessage {
-    /// One set of voters; two while the members move from one to the other.
+    /// The voter sets: normally one, and two during joint consensus.
     #[prost(message, repeated, tag = "1")]
     configs: Vec<VoterSet>,
-    /// Every member, learners too.
+    /// All members, including learners.
     #[prost(message, repeated, tag = "2")]
     nodes: Vec<StoredNode>,
 }
@@ -33,23 +33,25 @@ struct StoredNode {
     id: u64,
     #[prost(string, repeated, tag = "2")]
     peer_urls: Vec<String>,
-    /// Needs [`PENDING_VOTERS_VERSION`]: releases before it drop the field.
+    /// Whether the member was added as a voter. Requires [`PENDING_VOTERS_VERSION`], because
+    /// earlier releases drop this field.
     #[prost(bool, tag = "3")]
     added_as_voter: bool,
 }
 
-/// The version of the state machine from which on a membership may hold pending voters.
+/// The first state machine version in which a membership may contain pending voters.
 ///
-/// The state digest covers the encoded membership, so a member that drops a field of it would look
-/// corrupt: the version is raised before the first pending voter is written.
+/// The state digest covers the encoded membership, so a member that drops one of its fields would
+/// appear corrupt. The version is therefore raised before the first pending voter is written.
 pub(crate) const PENDING_VOTERS_VERSION: u32 = 2;
 
-/// Whether a member is a voter that has no vote yet: it has not started, or not caught up.
+/// Returns whether a member is a pending voter: it was added as a voter but cannot vote yet,
+/// because it has not started or not caught up.
 pub(crate) fn is_pending(membership: &Membership, id: u64) -> bool {
     has_no_vote(membership, id, true)
 }
 
-/// Whether a member was added to receive the log only.
+/// Returns whether a member is a learner, which was added only to receive the log.
 pub(crate) fn is_learner(membership: &Membership, id: u64) -> bool {
     has_no_vote(membership, id, false)
 }

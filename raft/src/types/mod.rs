@@ -27,7 +27,7 @@ use membership::{decode_membership, encode_membership};
 /// Tasks that openraft spawns must be born in a scope of it: see `DeterministicRng::scope`.
 pub type Runtime = DeterministicRng<TokioRuntime>;
 
-/// The types of this system's Raft.
+/// The openraft type configuration for Engram.
 #[derive(Debug, Clone, Copy, Default, Eq, PartialEq, Ord, PartialOrd)]
 pub struct TypeConfig;
 
@@ -56,9 +56,9 @@ impl openraft::RaftTypeConfig for TypeConfig {
 /// Identifies an established leader: its term.
 pub type CommittedLeaderId =
     <leader_id_std::LeaderId<u64, u64> as openraft::vote::RaftLeaderId>::Committed;
-/// openraft's position of an entry.
+/// openraft's log ID: the term and index of an entry.
 pub type RaftLogId = openraft::LogId<CommittedLeaderId>;
-/// A vote, cast or won.
+/// A Raft vote, which is committed once the candidate has won the election.
 pub type Vote = openraft::Vote<leader_id_std::LeaderId<u64, u64>>;
 /// An entry of the log.
 pub type Entry = openraft::Entry<CommittedLeaderId, Payload>;
@@ -68,25 +68,27 @@ pub type Payload = openraft::EntryPayload<EncodedBatch, u64, PeerNode>;
 pub type Membership = openraft::Membership<u64, PeerNode>;
 /// The members of the cluster, and the entry that set them.
 pub type StoredMembership = openraft::StoredMembership<CommittedLeaderId, u64, PeerNode>;
-/// What the core reports about itself.
+/// The metrics that the openraft core publishes.
 pub type CoreMetrics = openraft::RaftMetrics<TypeConfig>;
-/// What a snapshot covers.
+/// The metadata of a snapshot: its last log ID and its membership.
 pub type SnapshotMeta = openraft::SnapshotMeta<CommittedLeaderId, u64, PeerNode>;
 
-/// What a membership says about a member, beside whether it votes.
+/// The data that a membership stores for each member, apart from whether the member votes.
 #[derive(Clone, Debug, Default, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
 pub struct PeerNode {
     /// Peer URLs, in the order of the configuration.
     pub peer_urls: Vec<String>,
-    /// Whether the member was added as a voter while the cluster ran. It votes as soon as it has
-    /// caught up; the flag stays, since openraft cannot change it together with the voters.
+    /// Whether the member was added as a voter to a running cluster. It starts voting once it has
+    /// caught up. The flag then stays set, because openraft cannot change it together with the
+    /// voter set.
     pub added_as_voter: bool,
 }
 
-/// A batch of commands as one entry carries it: encoded.
+/// An encoded batch of commands, as carried by one log entry.
 ///
-/// The log keeps entries in memory long after they are applied. Their commands are not kept: each
-/// holds on to the buffer that its request came in, many times the command's own bytes.
+/// The log keeps entries in memory long after they are applied. The decoded commands are not kept,
+/// because each references the buffer that its request arrived in, which is many times larger than
+/// the command.
 #[derive(Clone)]
 pub struct EncodedBatch(Arc<EncodedBatchInner>);
 
@@ -104,7 +106,7 @@ impl EncodedBatch {
         Self(Arc::new(EncodedBatchInner { bytes, proposed: Mutex::new(Some(batch)) }))
     }
 
-    /// Takes bytes from the log or from a peer; they are looked at when applied.
+    /// Wraps bytes from the log or from a peer. They are not decoded until they are applied.
     pub fn from_bytes(bytes: Bytes) -> Self {
         Self(Arc::new(EncodedBatchInner { bytes, proposed: Mutex::new(None) }))
     }
@@ -114,10 +116,11 @@ impl EncodedBatch {
         &self.0.bytes
     }
 
-    /// The batch to apply. It is decoded, except at the first call on the member that proposed it.
+    /// Returns the batch to apply. The bytes are decoded, except on the first call on the member
+    /// that proposed the batch.
     ///
-    /// *Errors*: the bytes are no batch. An entry of the log was checked when it was proposed, so
-    /// this means damage.
+    /// *Errors*: the bytes are not a valid batch. Entries are validated when they are proposed, so
+    /// this indicates corruption.
     pub fn take(&self) -> Result<log::Batch, prost::DecodeError> {
         let proposed = self.0.proposed.lock().take();
         proposed.map_or_else(|| log::Batch::decode(self.0.bytes.clone()), Ok)
@@ -158,10 +161,11 @@ impl<'de> serde::Deserialize<'de> for EncodedBatch {
 type OnCommit = Box<dyn FnOnce(RaftLogId) + Send>;
 type OnComplete<T> = Box<dyn FnOnce(Option<T>) + Send>;
 
-/// What openraft calls when an entry is committed, and when it is applied or given up.
+/// The callbacks that openraft invokes when an entry is committed, and when it is applied or
+/// discarded.
 ///
-/// Invariant: the second call happens exactly once: with `None` when openraft drops the entry
-/// without a word (it stopped).
+/// Invariant: the completion callback runs exactly once. It receives `None` if openraft stops and
+/// drops the entry without a result.
 pub struct Callback<T> {
     on_commit: Option<OnCommit>,
     on_complete: Option<OnComplete<T>>,
@@ -201,7 +205,7 @@ impl<T: OptionalSend + 'static> openraft::raft::responder::Responder<TypeConfig,
     }
 }
 
-/// The message form of an entry that crosses nodes or lies in the log.
+/// Converts an entry to the protobuf message that is sent to peers and stored in the log.
 pub fn entry_to_message(entry: &Entry) -> log::Entry {
     use log::entry::Payload as Message;
     let payload = match &entry.payload {
@@ -216,8 +220,9 @@ pub fn entry_to_message(entry: &Entry) -> log::Entry {
     }
 }
 
-/// The entry a message stands for. `None` when it has no payload this release knows, or a
-/// membership it cannot read: a newer member wrote it, and this one must not guess.
+/// Converts a protobuf message to an entry. Returns `None` if the payload is unknown to this
+/// release or the membership cannot be decoded: a newer member wrote the entry, and this member
+/// must not guess.
 pub fn entry_from_message(message: log::Entry) -> Option<Entry> {
     use log::entry::Payload as Message;
     let payload = match message.payload? {
@@ -228,24 +233,24 @@ pub fn entry_from_message(message: log::Entry) -> Option<Entry> {
     Some(Entry::new(log_id(message.term, message.index), payload))
 }
 
-/// The position `(term, index)`.
+/// Builds an openraft log ID from a term and an index.
 pub fn log_id(term: u64, index: u64) -> RaftLogId {
     RaftLogId::new_term_index(term, index)
 }
 
-/// openraft's form of a position outside the core. openraft counts entries from 0, everyone else
-/// (the store, status, metrics) from 1, as etcd does; 0 there means "none".
+/// Converts a store log ID to an openraft log ID. openraft counts entries from 0. The store, status
+/// and metrics count from 1, as etcd does, and use 0 for "none".
 pub fn from_store(outside: store::LogId) -> RaftLogId {
     debug_assert!(outside.index > 0, "positions outside the core count from 1");
     log_id(outside.term, outside.index.saturating_sub(1))
 }
 
-/// The form of openraft's position outside the core: see [`from_store`].
+/// Converts an openraft log ID to a store log ID. This is the inverse of [`from_store`].
 pub fn to_store(log_id: &RaftLogId) -> store::LogId {
     store::LogId { term: log_id.leader_id.term, index: log_id.index + 1 }
 }
 
-/// The vote for `node_id` in `term`; `committed` when it won.
+/// Builds a vote for `node_id` in `term`. `committed` means that the node won the election.
 pub fn vote(term: u64, node_id: u64, committed: bool) -> Vote {
     Vote::from_leader_id(leader_id_std::LeaderId::new(term, node_id), committed)
 }

@@ -1,8 +1,8 @@
-//! A cluster in one process: members over memory engines, memory logs and a memory network, all on
-//! the test's paused, single-threaded runtime.
+//! An in-process test cluster with in-memory engines, logs and network, all on the test's paused,
+//! single-threaded runtime.
 //!
-//! Time passes only while all tasks wait, so a test takes milliseconds and `eventually` may be
-//! generous.
+//! Time advances only while all tasks are idle, so a test takes milliseconds and `eventually` can
+//! use a generous timeout.
 
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -23,7 +23,7 @@ use tokio::time::Instant;
 
 use crate::wire::TestWire;
 
-/// What a member's publisher heard.
+/// Records the revisions and snapshot installs that a member published.
 #[derive(Default)]
 pub(crate) struct PublishLog {
     pub(crate) revisions: Mutex<Vec<i64>>,
@@ -40,14 +40,14 @@ impl Publisher for PublishLog {
     }
 }
 
-/// One member: what outlives its process, and the process.
+/// A test member: its persistent data, and its running instance if it is started.
 pub(crate) struct TestNode {
     pub(crate) id: MemberId,
     pub(crate) config: MemberConfig,
     pub(crate) engines: MemoryEngines,
     pub(crate) files: MemoryLogFiles,
     pub(crate) heard: Arc<PublishLog>,
-    /// How long a sync of its log takes.
+    /// The simulated duration of a sync of this member's log.
     pub(crate) sync_takes: Duration,
     pub(crate) running: Option<(Consensus, Reader)>,
     starts: u64,
@@ -60,7 +60,7 @@ pub(crate) struct TestCluster {
 }
 
 impl TestCluster {
-    /// Members that have not started.
+    /// Creates a cluster of `size` members without starting them.
     pub(crate) fn new(size: usize) -> Self {
         let names: Vec<String> = (0..size).map(|number| format!("m{number}")).collect();
         let member = |name: &String| InitialMember {
@@ -79,7 +79,7 @@ impl TestCluster {
                 force_new_cluster: false,
                 timing: Timing::default(),
                 retention: Retention::default(),
-                // Small: a file in memory takes its whole length.
+                // Use small segments, because an in-memory file allocates its full length.
                 log_limits: LogLimits { segment_bytes: 256 << 10, ..LogLimits::default() },
                 bootstrap_timeout: Duration::from_secs(1),
                 seed: 0,
@@ -95,7 +95,7 @@ impl TestCluster {
         Self { network, wire, nodes: nodes.collect() }
     }
 
-    /// Members that run, with a leader.
+    /// Starts a cluster of `size` members and waits for a leader.
     pub(crate) async fn started(size: usize) -> Self {
         let mut cluster = Self::new(size);
         cluster.start_all().await;
@@ -103,7 +103,8 @@ impl TestCluster {
         cluster
     }
 
-    /// Members that have run for so long that they may be changed.
+    /// Starts a cluster and waits until its members have been connected long enough to allow
+    /// membership changes.
     pub(crate) async fn settled(size: usize) -> Self {
         let cluster = Self::started(size).await;
         passes(Duration::from_secs(6)).await;
@@ -121,7 +122,7 @@ impl TestCluster {
         self.start_at(number, &peer_urls).await
     }
 
-    /// Starts a member where it listens under these URLs.
+    /// Starts a member that listens at `peer_urls`.
     pub(crate) async fn start_at(
         &mut self,
         number: usize,
@@ -146,7 +147,7 @@ impl TestCluster {
         Ok(())
     }
 
-    /// Ends a member without a word, and loses what was not flushed.
+    /// Simulates a crash of a member, which loses all unflushed data.
     pub(crate) async fn kill(&mut self, number: usize) {
         let node = &mut self.nodes[number];
         self.network.detach(node.id);
@@ -156,7 +157,7 @@ impl TestCluster {
         consensus.kill().await;
     }
 
-    /// Ends a member cleanly.
+    /// Shuts a member down gracefully.
     pub(crate) async fn stop(&mut self, number: usize) {
         let node = &mut self.nodes[number];
         let (consensus, _) = node.running.take().expect("the member runs");
@@ -176,7 +177,7 @@ impl TestCluster {
         (0..self.nodes.len()).filter(|number| self.nodes[*number].running.is_some())
     }
 
-    /// The number of the member that leads, once one does.
+    /// Waits for a leader and returns its index in the cluster.
     pub(crate) async fn leader(&self) -> usize {
         eventually("a leader", || {
             self.running().find(|number| self.consensus(*number).leadership().is_leader)
@@ -184,7 +185,7 @@ impl TestCluster {
         .await
     }
 
-    /// A member that does not lead.
+    /// Returns the index of a running member that is not the leader.
     pub(crate) async fn follower(&self) -> usize {
         let leader = self.leader().await;
         self.running().find(|number| *number != leader).expect("there are others")
@@ -206,13 +207,14 @@ impl TestCluster {
         Ok(put_revision(&outcome))
     }
 
-    /// A linearizable read.
+    /// Performs a linearizable read of `key` on a member.
     pub(crate) async fn get(&self, number: usize, key: &str) -> Option<String> {
         self.consensus(number).read_index().await.expect("a quorum confirms the read");
         get(self.reader(number), key)
     }
 
-    /// Waits until all running members have applied as much, and compares their states.
+    /// Waits until all running members have applied the same index, and asserts that their state
+    /// digests are equal.
     pub(crate) async fn assert_alike(&self) {
         let digests = eventually("members alike", || {
             let mut states: Vec<_> =
@@ -229,7 +231,7 @@ impl TestCluster {
     }
 }
 
-/// Polls until there is something, for a minute of the paused clock.
+/// Polls until `poll` returns a value, for at most one minute of virtual time.
 pub(crate) async fn eventually<T>(what: &str, mut poll: impl FnMut() -> Option<T>) -> T {
     let deadline = Instant::now() + Duration::from_secs(60);
     loop {
@@ -241,7 +243,7 @@ pub(crate) async fn eventually<T>(what: &str, mut poll: impl FnMut() -> Option<T
     }
 }
 
-/// Lets the paused clock run on: nothing waits in real time.
+/// Advances the paused clock by `virtual_time` without waiting in real time.
 pub(crate) async fn passes(virtual_time: Duration) {
     tokio::time::sleep(virtual_time).await;
 }

@@ -1,4 +1,5 @@
-//! Members that are far apart, or slow, keep their leader for as long as it lives.
+//! Tests that members with high network latency or slow disks keep their leader as long as it is
+//! alive.
 
 use std::time::Duration;
 
@@ -11,7 +12,7 @@ const fn ms(milliseconds: u64) -> Duration {
     Duration::from_millis(milliseconds)
 }
 
-/// Three members at that distance, with a leader that had time to settle.
+/// Starts three members with the given network latency and waits for a stable leader.
 async fn far_apart(timing: Timing, least: Duration, jitter: Duration) -> TestCluster {
     let mut cluster = TestCluster::new(3);
     for node in &mut cluster.nodes {
@@ -28,8 +29,8 @@ async fn settled(mut cluster: TestCluster, least: Duration, jitter: Duration) ->
     cluster
 }
 
-/// Half a minute idle, then half a minute with a put every 0.8 s. All members must see the same
-/// leader and term throughout.
+/// Asserts that all members keep the same leader and term during 30 idle seconds, and then during
+/// 30 seconds with a put every 0.8 s.
 async fn keeps_its_leader(cluster: &TestCluster) {
     let leader = cluster.leader().await;
     let first = cluster.consensus(leader).leadership();
@@ -84,7 +85,8 @@ async fn a_dead_leader_is_replaced_within_two_election_timeouts_at_any_distance(
             cluster.kill(leader).await;
             let died = Instant::now();
             cluster.leader().await;
-            // A pre-vote, a vote, and the first heartbeats after them.
+            // Allow two election timeouts, plus the latency of a pre-vote, a vote and the first
+            // heartbeats.
             let most = ms(2000) + 8 * distance;
             assert!(died.elapsed() <= most, "{:?} at {distance:?}", died.elapsed());
             cluster.start(leader).await.expect("the member starts again");

@@ -1,4 +1,4 @@
-//! When `--force-new-cluster` acts, and when it is ignored.
+//! Tests when `--force-new-cluster` takes effect and when it is ignored.
 
 use engram_raft::log::LogFiles as _;
 
@@ -10,7 +10,7 @@ async fn kill_all(cluster: &mut TestCluster) {
     }
 }
 
-/// Starts the first member with the flag, and returns the size of its cluster.
+/// Starts the first member with `--force-new-cluster` and returns the resulting number of members.
 async fn size_after_start_with_flag(cluster: &mut TestCluster) -> usize {
     cluster.nodes[0].config.force_new_cluster = true;
     cluster.start(0).await.expect("it starts");
@@ -18,7 +18,8 @@ async fn size_after_start_with_flag(cluster: &mut TestCluster) -> usize {
     cluster.consensus(0).members().len()
 }
 
-/// Three members, of which the first is stopped and was last run by an earlier release.
+/// Returns a three-member cluster whose first member is stopped and has the data directory of an
+/// earlier release.
 async fn before_an_upgrade() -> TestCluster {
     let mut cluster = TestCluster::started(3).await;
     cluster.put(cluster.leader().await, "key", "kept").await.expect("accepted");

@@ -1,4 +1,5 @@
-//! Who may take part: wiped members, second copies and foreign clusters may not.
+//! Tests that wiped members, duplicated members and members of other clusters cannot take part in a
+//! cluster.
 
 use std::time::Duration;
 
@@ -38,7 +39,7 @@ async fn a_wiped_member_that_starts_unseen_gets_no_votes_and_gives_none() {
     cluster.put(leader, "key", "value").await.expect("accepted");
     cluster.kill(wiped).await;
     wipe(&mut cluster, wiped);
-    // No peer answers it, so it assumes that it is founding the cluster.
+    // No peer responds to the isolated member, so it assumes that it is bootstrapping the cluster.
     cluster.isolate(wiped);
     cluster.start(wiped).await.expect("it starts");
     cluster.network.mend_all();

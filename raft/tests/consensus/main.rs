@@ -1,4 +1,4 @@
-//! Whole members in one process: alone, three or five of them, over a network in memory.
+//! Tests of in-process clusters with one, three or five members on an in-memory network.
 
 mod cluster;
 mod far_apart;

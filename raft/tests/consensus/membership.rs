@@ -1,4 +1,4 @@
-//! Members join, are promoted and leave while the cluster serves.
+//! Tests adding, promoting and removing members while the cluster serves requests.
 
 use std::time::Duration;
 
@@ -100,20 +100,22 @@ async fn changes_that_would_end_the_quorum_are_refused() {
     assert_eq!(consensus.change_members(taken).await, Err(MembershipError::PeerUrlsExist));
     cluster.kill(dead).await;
     passes(Duration::from_secs(5)).await;
-    // Of four, three must decide, and only two are there. etcd calls that an unhealthy cluster.
+    // Four members need a quorum of three, but only two are running. etcd reports this as an
+    // unhealthy cluster.
     let added = MemberChange::AddVoter {
         id: store::MemberId(99),
         peer_urls: vec!["http://nobody:2380".to_owned()],
     };
     assert_eq!(consensus.change_members(added).await, Err(MembershipError::OutOfReach));
-    // Nor may one of the two go: one of two would be left.
+    // Removing one of the two live members is also rejected, because only one of the remaining two
+    // would be running.
     let id = cluster.nodes[alive].id;
     let remove = MemberChange::Remove { id };
     assert_eq!(consensus.change_members(remove).await, Err(MembershipError::OutOfReach));
     let id = cluster.nodes[alive].id;
     let not_leading = cluster.consensus(alive).change_members(MemberChange::Remove { id }).await;
     assert_eq!(not_leading, Err(MembershipError::NoLeader));
-    // The dead one may go.
+    // The dead member can be removed.
     let id = cluster.nodes[dead].id;
     consensus.change_members(MemberChange::Remove { id }).await.expect("removed");
 }
@@ -184,7 +186,7 @@ async fn a_newcomer_that_is_not_expected_is_refused_in_etcds_words() {
     cluster.consensus(leader).change_members(moved).await.expect("updated");
     cluster.nodes[number].id = id;
     cluster.start(number).await.expect("now it is the one");
-    // Its data is lost, and it comes again.
+    // The learner loses its data and tries to join again.
     eventually("a learner that is known", || {
         (cluster.consensus(number).metrics().applied_index > 0).then_some(())
     })
@@ -212,7 +214,7 @@ async fn a_member_whose_peers_are_lost_goes_on_alone_with_its_data() {
     assert_eq!(cluster.get(left, "key").await.as_deref(), Some("kept"));
     cluster.put(left, "key", "new").await.expect("accepted");
     assert_eq!(cluster.consensus(left).members().len(), 1);
-    // It stays so without the flag.
+    // The cluster stays a single-member cluster after a restart without the flag.
     cluster.nodes[left].config.force_new_cluster = false;
     cluster.kill(left).await;
     cluster.start(left).await.expect("it starts again");

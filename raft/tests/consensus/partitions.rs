@@ -70,7 +70,8 @@ async fn the_leader_stays_when_one_follower_cannot_call_it() {
     let before = cluster.consensus(leader).leadership();
     block_calls(&cluster, &followers[..1], leader);
     assert_serving(&cluster, &[leader, followers[1]]).await;
-    // The remaining follower could not win an election.
+    // Kill the follower that can call the leader. The remaining follower could not win an election,
+    // so the leader must stay.
     cluster.kill(followers[1]).await;
     assert_serving(&cluster, &[leader]).await;
     assert_eq!(cluster.consensus(leader).leadership(), before);
@@ -119,7 +120,7 @@ async fn the_followers_serve_again_when_only_their_forwarded_writes_get_lost() {
     let cluster = TestCluster::settled(3).await;
     let (leader, followers) = roles(&cluster).await;
     cluster.wire.delay_requests(cluster.nodes[leader].id, 1000 * ELECTION);
-    // Two probes wait for the request timeout.
+    // Wait long enough for two probes of the leader to hit the request timeout.
     passes(15 * ELECTION).await;
     assert_serving(&cluster, &followers).await;
 }

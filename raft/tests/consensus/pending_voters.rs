@@ -1,4 +1,5 @@
-//! A voter that is added has no vote until it runs and has caught up: the others go on without it.
+//! Tests that an added voter cannot vote until it is running and has caught up, so the cluster
+//! keeps working without it.
 
 use std::time::Duration;
 
@@ -8,7 +9,7 @@ use crate::cluster::{TestCluster, eventually, passes};
 use crate::membership::newcomer;
 use engram_raft::{ClusterMember, MemberChange, MembershipError};
 
-/// The member with this id, as member `asked` knows it.
+/// Returns the member with this ID from the member list of the node at the given index.
 fn known(cluster: &TestCluster, asked: usize, id: MemberId) -> Option<ClusterMember> {
     cluster.consensus(asked).members().into_iter().find(|member| member.id == id)
 }
@@ -40,7 +41,7 @@ async fn one_member_serves_until_the_second_votes() {
     cluster.put(second, "key", "of two").await.expect("accepted");
     cluster.assert_alike().await;
     assert!(!cluster.consensus(second).is_learner());
-    // Now a decision takes both.
+    // With two voters, the quorum requires both members.
     cluster.kill(second).await;
     passes(Duration::from_secs(3)).await;
     assert!(!cluster.consensus(0).leadership().is_leader);
@@ -84,7 +85,7 @@ async fn several_voters_wait_beside_a_learner_and_a_later_leader_lets_them_vote(
     let peer_urls = vec!["http://learner:2380".to_owned()];
     let add = MemberChange::AddLearner { id: learner, peer_urls };
     consensus.change_members(add).await.expect("pending voters are no learners");
-    // Three of three still decide, with one of them gone.
+    // The three original voters still have a quorum after one of them is killed.
     cluster.kill(leader).await;
     let next = cluster.leader().await;
     cluster.put(next, "key", "value").await.expect("accepted");
@@ -160,7 +161,8 @@ async fn a_vote_that_would_end_all_decisions_is_not_given() {
     let dead = cluster.follower().await;
     cluster.kill(dead).await;
     passes(Duration::from_secs(3)).await;
-    // Who does not answer may be of the first release, beside which the fourth would vote at once.
+    // An unresponsive member might run the first release, in which case the fourth member would
+    // become a voter immediately.
     let (fourth, peer_urls) = newcomer(&mut cluster);
     let id = cluster.nodes[fourth].id;
     let add = MemberChange::AddVoter { id, peer_urls };

@@ -8,7 +8,8 @@ use store::engine::MemoryEngines;
 
 use crate::cluster::{TestCluster, eventually, passes};
 
-/// What a member's disk holds when nothing was flushed: its log.
+/// Returns a copy of a member's log files, which is its whole disk content as long as nothing was
+/// flushed.
 fn image(cluster: &TestCluster, number: usize) -> MemoryLogFiles {
     cluster.nodes[number].files.fork(|| true)
 }
@@ -23,7 +24,7 @@ async fn a_member_whose_disk_was_put_back_ends_and_says_what_to_do() {
     cluster.stop(member).await;
     let yesterday = image(&cluster, member);
     cluster.start(member).await.expect("the member starts again");
-    // Without the third member, an entry is committed by what this one acknowledges.
+    // With the third member stopped, committing an entry depends on this member's acknowledgement.
     let third = 3 - leader - member;
     cluster.stop(third).await;
     cluster.put(leader, "key", "today").await.expect("accepted");

@@ -1,4 +1,5 @@
-//! One member alone: it leads at once, keeps what it answered, and comes back as it was.
+//! Tests a single-member cluster: it becomes leader immediately, and keeps acknowledged writes
+//! across restarts.
 
 use std::time::Duration;
 

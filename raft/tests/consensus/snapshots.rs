@@ -1,11 +1,12 @@
-//! A member that is too far behind for the log is brought up by a snapshot.
+//! Tests that a member that lags beyond the retained log catches up through a snapshot.
 
 use std::time::Duration;
 
 use crate::cluster::{TestCluster, eventually, passes, put};
 use crate::wire::TransferRecord;
 
-/// Members that flush and cut early, so that a short absence is already too long for the log.
+/// Starts a cluster that flushes and purges its log early, so that a member needs a snapshot after
+/// a short downtime.
 async fn forgetful(size: usize) -> TestCluster {
     let mut cluster = TestCluster::new(size);
     for node in &mut cluster.nodes {
@@ -52,7 +53,7 @@ async fn a_member_far_behind_catches_up_by_a_snapshot_while_writes_go_on() {
     assert_eq!(cluster.get(behind, "during199").await.as_deref(), Some("value"));
     let heard = cluster.nodes[behind].heard.installs.lock().clone();
     assert!(!heard.is_empty(), "no snapshot was installed");
-    // After the install, revisions go on without a gap.
+    // After the snapshot is installed, published revisions continue without a gap.
     let revisions = cluster.nodes[behind].heard.revisions.lock().clone();
     let after: Vec<i64> =
         revisions.into_iter().skip_while(|revision| *revision <= heard[0]).collect();
@@ -81,8 +82,8 @@ async fn a_member_that_dies_after_an_install_comes_back_with_what_it_installed()
     cluster.assert_alike().await;
 }
 
-/// A cluster of three in which a member is too far behind for the log, and the snapshot it needs
-/// has several pieces in one file.
+/// Returns a three-member cluster, its leader, and a stopped member that needs a snapshot. One file
+/// of the snapshot spans several chunks.
 async fn one_far_behind() -> (TestCluster, usize, usize) {
     let mut cluster = forgetful(3).await;
     let leader = cluster.leader().await;
@@ -123,7 +124,7 @@ async fn a_snapshot_of_a_later_state_goes_on_with_the_files_that_are_the_same() 
     cluster.wire.break_after_pieces(2);
     cluster.start(behind).await.expect("the member starts again");
     eventually("a broken transfer", || cluster.wire.sent().first().copied()).await;
-    // The files with keys and positions are others now.
+    // This write changes the files that hold the keys and the log positions.
     cluster.put(leader, "later", "value").await.expect("accepted");
     cluster.assert_alike().await;
     let sent = cluster.wire.sent();
@@ -161,7 +162,7 @@ async fn the_log_is_bounded_in_bytes_while_a_slow_member_goes_on_answering() {
     cluster.assert_alike().await;
     cluster.wire.narrow_log(cluster.nodes[slow].id, 10_000);
     let value = "x".repeat(1000);
-    // 100 KB a second, where 20 KB are kept and the state is flushed each 2 KB.
+    // Write 100 KB per second, while the log retains 20 KB and the state is flushed every 2 KB.
     for number in 0..500 {
         cluster.put(leader, &format!("key{}", number % 10), &value).await.expect("accepted");
         passes(Duration::from_millis(10)).await;
@@ -180,7 +181,8 @@ async fn a_broken_snapshot_goes_on_although_the_state_went_on() {
     cluster.wire.break_after_pieces(2);
     cluster.start(behind).await.expect("the member starts again");
     eventually("a broken transfer", || cluster.wire.sent().first().copied()).await;
-    // Every file that the state has now is another one.
+    // Overwrite the large values, so that every file of the current state differs from the
+    // snapshot.
     for number in 0..5 {
         cluster.put(leader, &format!("large{number}"), "small").await.expect("accepted");
     }

@@ -1,4 +1,5 @@
-//! Three members: election, forwarding, linearizable reads, failures, transfer.
+//! Tests three-member clusters: elections, forwarding, linearizable reads, failures and leadership
+//! transfer.
 
 use std::time::Duration;
 
@@ -31,7 +32,7 @@ async fn any_member_takes_proposals_and_reads_its_own_writes() {
         for number in 0..3 {
             let value = format!("{round}-{number}");
             cluster.put(number, "key", &value).await.expect("accepted");
-            // Read your write: without any further round.
+            // The proposing member sees its own write locally, without a read index round.
             assert_eq!(crate::cluster::get(cluster.reader(number), "key"), Some(value.clone()));
             let other = (number + 1) % 3;
             assert_eq!(cluster.get(other, "key").await, Some(value));
@@ -122,7 +123,8 @@ async fn an_isolated_followers_term_does_not_grow() {
 
 #[tokio::test(start_paused = true)]
 async fn a_leader_that_reaches_only_one_follower_gives_way_to_one_that_reaches_all() {
-    // Quorum loss of OmniPaxos: the leader still reaches one follower, which reaches all members.
+    // The quorum-loss scenario from OmniPaxos: the leader reaches only one follower, and that
+    // follower reaches all members.
     let cluster = TestCluster::started(5).await;
     let leader = cluster.leader().await;
     let hub = cluster.follower().await;

@@ -90,7 +90,8 @@ async fn a_restarted_member_that_has_heard_a_leader_waits_a_whole_election_timeo
         passes(2 * ELECTION).await;
         let pre_votes = cluster.wire.pre_votes();
         cluster.isolate(leader);
-        // The last heartbeat was up to a tenth of the timeout earlier.
+        // Wait only 85% of the election timeout, because the last heartbeat may have arrived up to
+        // a tenth of the timeout before the isolation.
         passes(ELECTION * 85 / 100).await;
         assert_eq!(cluster.wire.pre_votes(), pre_votes);
         cluster.network.mend_all();

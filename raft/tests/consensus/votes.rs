@@ -1,4 +1,5 @@
-//! What a member promised when it voted: kept over a crash, and never guessed when it is lost.
+//! Tests that a member's vote survives a crash, and that a member that has lost its vote does not
+//! start.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -12,7 +13,7 @@ use store::engine::MemoryEngines;
 
 use crate::cluster::{TestCluster, passes};
 
-/// An entry as it stands in the log.
+/// A log entry with its payload left encoded.
 #[derive(Clone)]
 struct RawEntry {
     term: u64,
@@ -47,7 +48,8 @@ impl LogEntry for RawEntry {
     }
 }
 
-/// The same directory with the same entries, and `vote` in the place of every vote.
+/// Returns a copy of the log directory with the same entries, but with all votes replaced by
+/// `vote`.
 fn with_vote(files: &MemoryLogFiles, owner: LogOwner, vote: Option<Bytes>) -> MemoryLogFiles {
     let limits = LogLimits { segment_bytes: 256 << 10, ..LogLimits::default() };
     let open = |files: MemoryLogFiles| {
@@ -74,7 +76,8 @@ fn with_vote(files: &MemoryLogFiles, owner: LogOwner, vote: Option<Bytes>) -> Me
     left
 }
 
-/// Asks a member for its vote in another's name. *Shape*: whether it was given.
+/// Sends a vote request to `voter` on behalf of `candidate`, and returns whether the vote was
+/// granted.
 async fn asks(cluster: &TestCluster, candidate: usize, voter: usize, term: u64) -> bool {
     let hello = async |number: usize| {
         let handler = cluster.consensus(number).peer_handler();
@@ -133,7 +136,8 @@ async fn one_vote_in_a_term_is_kept_over_a_crash_and_none_is_given_once_it_is_lo
     cluster.put(leader, "key", "again").await.expect("two of three still agree");
 }
 
-/// A vote as a member writes it for itself: version 1, term, whom, whether it leads.
+/// Encodes a vote in the on-disk format: version 1, the term, the candidate's ID and the committed
+/// flag.
 fn vote_of(term: u64) -> Bytes {
     [&[1][..], &term.to_le_bytes(), &7u64.to_le_bytes(), &[0]].concat().into()
 }

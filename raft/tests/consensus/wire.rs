@@ -1,7 +1,7 @@
-//! A transport that delays what members send each other, counts what snapshots send, breaks or
-//! alters one of them on request, and loses entries of the log.
+//! A fault-injecting transport for tests. It can delay messages, drop log entries, and count,
+//! interrupt or corrupt snapshot transfers.
 //!
-//! Everything else passes through. It must not know how members answer.
+//! All other traffic passes through unchanged. Must not know: how members respond.
 
 use std::net::IpAddr;
 use std::sync::Arc;
@@ -19,34 +19,34 @@ use prost::Message as _;
 use proto::peer::{self, snapshot_chunk::Part};
 use store::MemberId;
 
-/// What one transfer sent.
+/// The statistics of one snapshot transfer.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct TransferRecord {
-    /// Bytes of files.
+    /// The number of file bytes that were sent.
     pub(crate) bytes: u64,
-    /// All that was announced.
+    /// The total size of the announced files, in bytes.
     pub(crate) total: u64,
-    /// It came to its end.
+    /// Whether the transfer completed.
     pub(crate) whole: bool,
 }
 
 #[derive(Default)]
 struct WireState {
     sent: Vec<TransferRecord>,
-    /// Pieces until the connection breaks; once.
+    /// The number of snapshot chunks to pass before the connection breaks. Triggers once.
     breaks_after: Option<u64>,
-    /// Pieces until one is altered; once.
+    /// The number of snapshot chunks to pass before one is corrupted. Triggers once.
     alters_at: Option<u64>,
-    /// Calls that bring a snapshot or offer one, answered or not.
+    /// The number of calls that sent or offered a snapshot, whether or not they succeeded.
     snapshot_calls: u64,
     pre_votes: u64,
-    /// Who gets the log slowly, and how slowly, in bytes a second.
+    /// The member whose log replication is throttled, and the rate in bytes per second.
     narrow: Option<(MemberId, u64)>,
-    /// The member whose lane for requests is slow, and how long a call waits on it.
+    /// The member whose request lane is delayed, and the delay per call.
     request_delay: Option<(MemberId, Duration)>,
 }
 
-/// See the module's page.
+/// The fault injection settings and counters shared by all transports of a test cluster.
 #[derive(Default)]
 pub(crate) struct TestWire {
     state: Arc<Mutex<WireState>>,
@@ -60,7 +60,7 @@ struct Switches {
     first_release: AtomicBool,
 }
 
-/// How long a message is on its way.
+/// The simulated one-way network latency.
 #[derive(Default)]
 struct Distance {
     least: Duration,
@@ -69,7 +69,8 @@ struct Distance {
 }
 
 impl Distance {
-    /// The way of one message: it varies, alike in every run.
+    /// Returns the latency of the next message. The jitter is deterministic, so it is the same in
+    /// every run.
     fn next(&mut self) -> Duration {
         self.sent = self.sent.wrapping_add(1);
         self.least + self.jitter * (self.sent.wrapping_mul(7) % 11) / 10
@@ -83,7 +84,7 @@ async fn travel(distance: &Mutex<Distance>) {
     }
 }
 
-/// Each item arrives after its own way, but none before the one sent earlier.
+/// Delays each item of a stream by its own latency, while preserving the order.
 fn delayed<T: Send + 'static>(
     items: BoxStream<'static, T>,
     distance: &Arc<Mutex<Distance>>,
@@ -100,50 +101,50 @@ fn delayed<T: Send + 'static>(
 }
 
 impl TestWire {
-    /// The transport, watched.
+    /// Wraps a transport with fault injection and counting.
     pub(crate) fn over(&self, inner: Arc<dyn Transport>) -> Arc<dyn Transport> {
         let (state, switches) = (Arc::clone(&self.state), Arc::clone(&self.switches));
         Arc::new(WatchedTransport { inner, state, switches, distance: Arc::clone(&self.distance) })
     }
 
-    /// From now on every message takes at least `least` to arrive, and up to `jitter` more.
+    /// Sets the latency of every message to at least `least`, plus up to `jitter`.
     pub(crate) fn set_distance(&self, least: Duration, jitter: Duration) {
         *self.distance.lock() = Distance { least, jitter, sent: 0 };
     }
 
-    /// From now on streams of entries end in nothing, or new ones get through again; heartbeats
-    /// always do.
+    /// Sets whether append streams that carry entries are blackholed. Heartbeats are always
+    /// delivered.
     pub(crate) fn lose_entries(&self, lose: bool) {
         self.switches.loses_entries.store(lose, Ordering::Relaxed);
     }
 
-    /// Whether members introduce themselves as the first release did.
+    /// Sets whether `Hello` responses look like those of the first release.
     pub(crate) fn speak_as_first_release(&self, first: bool) {
         self.switches.first_release.store(first, Ordering::Relaxed);
     }
 
-    /// From now on `member` gets no more than so many bytes of the log a second; heartbeats and
-    /// snapshots are as quick as ever.
+    /// Throttles log replication to `member` to `bytes_per_s`. Heartbeats and snapshots are not
+    /// throttled.
     pub(crate) fn narrow_log(&self, member: MemberId, bytes_per_s: u64) {
         self.state.lock().narrow = Some((member, bytes_per_s));
     }
 
-    /// From now on each call to `member` on the lane for requests is late by `delay`.
+    /// Delays each call to `member` on the request lane by `delay`.
     pub(crate) fn delay_requests(&self, member: MemberId, delay: Duration) {
         self.state.lock().request_delay = Some((member, delay));
     }
 
-    /// The next transfer's connection breaks after so many pieces.
+    /// Breaks the connection of the next snapshot transfer after `pieces` chunks.
     pub(crate) fn break_after_pieces(&self, pieces: u64) {
         self.state.lock().breaks_after = Some(pieces);
     }
 
-    /// The piece of this number (from 1) comes altered, once.
+    /// Corrupts a single snapshot chunk, after `number` chunks have passed.
     pub(crate) fn alter_piece(&self, number: u64) {
         self.state.lock().alters_at = Some(number);
     }
 
-    /// How often a snapshot was offered or sent; each offer is of a new checkpoint.
+    /// Returns how often a snapshot was offered or sent. Each offer implies a new checkpoint.
     pub(crate) fn snapshot_calls(&self) -> u64 {
         self.state.lock().snapshot_calls
     }
@@ -153,7 +154,7 @@ impl TestWire {
         self.state.lock().pre_votes
     }
 
-    /// The transfers so far, without the offers before them.
+    /// Returns the snapshot transfers so far, excluding the offers that preceded them.
     pub(crate) fn sent(&self) -> Vec<TransferRecord> {
         self.state.lock().sent.clone()
     }
@@ -201,7 +202,8 @@ impl WatchedPeer {
 }
 
 impl WireState {
-    /// Counts a chunk; gives what arrives of it, nothing when the connection breaks.
+    /// Counts a snapshot chunk and returns it as it arrives, possibly corrupted. Returns `None` if
+    /// the connection breaks.
     fn pass(&mut self, mut chunk: peer::SnapshotChunk) -> Option<peer::SnapshotChunk> {
         match chunk.part.as_mut()? {
             Part::Begin(begin) if begin.is_offer => {}
@@ -225,7 +227,7 @@ impl WireState {
     }
 }
 
-/// Counts down; true at the end, and no more after it.
+/// Decrements a countdown. Returns true once when it has reached zero, and false afterwards.
 fn is_due(left: &mut Option<u64>) -> bool {
     match left {
         Some(0) => {
@@ -329,7 +331,8 @@ impl PeerHandler for WatchedPeer {
         });
         let answer = self.inner.snapshot(chunks.boxed());
         async move {
-            // A broken connection has no answer, whatever the other side made of it.
+            // Report any failure as a missing response, because a broken connection cannot deliver
+            // the peer's error.
             answer.await.map_err(|error| PeerError::NoAnswer(error.to_string()))
         }
         .boxed()

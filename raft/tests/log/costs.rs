@@ -1,4 +1,4 @@
-//! What an append costs the disk, by the kernel's own count.
+//! Measures the bytes that an append writes to disk, using the kernel's I/O counters.
 //!
 //! Must not know: openraft.
 

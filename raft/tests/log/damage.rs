@@ -1,4 +1,4 @@
-//! A damaged log is refused, a torn one is cut, and nothing in between is guessed.
+//! Tests that recovery rejects a corrupt log, truncates a torn tail, and never guesses.
 //!
 //! Must not know: openraft.
 
@@ -9,7 +9,7 @@ use bytes::Bytes;
 use crate::support::{ManualLog, OWNER, Plain, SMALL, entry};
 use engram_raft::log::{Log, LogEntry, LogError, LogFiles, LogOwner, MemoryLogFiles};
 
-/// Three synced groups, the last of them not yet recorded as synced.
+/// Returns a log with three synced groups, where no later group records the sync of the last one.
 fn three_groups() -> (MemoryLogFiles, Vec<Plain>) {
     let files = MemoryLogFiles::new();
     let mut hand = ManualLog::open(&files).expect("a new log");
@@ -23,7 +23,8 @@ fn three_groups() -> (MemoryLogFiles, Vec<Plain>) {
 
 const FIRST: &str = "0000000000000001.log";
 
-/// Groups begin at 512, 1024 and 1536: header 48, record header 9, position 16, entry 56 bytes.
+/// The size of each test group: group header 48, record header 9, position 16 and entry 56 bytes.
+/// The groups start at offsets 512, 1024 and 1536.
 const GROUP_BYTES: usize = 48 + 9 + 16 + 16 + 40;
 
 #[test]
@@ -127,7 +128,8 @@ fn a_vote_that_is_gone_is_damage_and_no_older_one_takes_its_place() {
     hand.driver.tell_when_idle();
     drop(hand);
     let whole = files.bytes(FIRST).expect("the segment");
-    // The votes' groups: each begins at a sector, the entry's between them, the mark after them.
+    // The offsets of the two vote groups. Each group starts at a sector boundary; the entry's group
+    // lies between them, and the sync mark follows them.
     for group in [512, 1536] {
         assert_eq!(whole[group + 48 + 4], 2, "a group with a vote");
         for fill in [0, 0xff] {
@@ -181,7 +183,7 @@ fn a_missing_segment_in_the_middle_is_damage() {
     assert!(matches!(ManualLog::open(&files).err(), Some(LogError::Damaged { .. })));
 }
 
-/// Makes `bytes` carry the checksum of what they cover, at `at`.
+/// Writes the checksum of the range `covered` into `bytes` at offset `at`.
 fn seal(bytes: &mut [u8], covered: std::ops::Range<usize>, at: usize) {
     let crc = crc32c::crc32c(&bytes[covered]).to_le_bytes();
     bytes[at..at + 4].copy_from_slice(&crc);
@@ -255,7 +257,7 @@ fn hostile_files_are_met_with_an_answer() {
     }
 }
 
-/// An entry that calls itself another one in its bytes.
+/// An entry whose encoded index differs from the index that it reports.
 #[derive(Debug, Clone)]
 struct MislabeledEntry(Plain);
 

@@ -1,4 +1,5 @@
-//! What the log said is durable is there after any crash, and nothing that was never written is.
+//! Tests that entries reported as durable survive any crash, and that unwritten entries never
+//! appear.
 //!
 //! Must not know: openraft.
 
@@ -37,7 +38,7 @@ fn step() -> impl Strategy<Value = LogStep> {
     ]
 }
 
-/// What a log must hold: all that was asked for, and the part of it that was reported durable.
+/// A model of the log's expected contents: all requested entries, and those reported as durable.
 #[derive(Default)]
 struct LogModel {
     asked: Vec<Plain>,
@@ -70,7 +71,8 @@ fn ignore() -> engram_raft::log::SyncCallback {
     Box::new(|_| ())
 }
 
-/// What is found after a crash is what was promised, or a later state; the model goes on from it.
+/// Checks that the log after a crash matches the last durable state or a later one, and resets the
+/// model to the recovered state.
 fn check_after_crash(hand: &ManualLog, model: &mut LogModel) -> Result<(), TestCaseError> {
     let found = hand.all();
     let explained = found == model.durable || model.since_sync.contains(&found);
@@ -261,8 +263,8 @@ fn an_entry_longer_than_a_segment_gets_a_segment_of_its_length() {
     assert_eq!(again.all(), [entry(1, 1, 10), entry(1, 2, 100_000), entry(1, 3, 10)]);
 }
 
-/// A failed sync may leave bytes that read well and are on no disk, and the next sync says that all
-/// is well.
+/// After a failed sync, data may be readable from the page cache without being on disk, and the
+/// next sync reports success.
 #[test]
 fn what_a_failed_sync_lost_is_written_again_after_a_restart() {
     let files = MemoryLogFiles::new();

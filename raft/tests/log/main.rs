@@ -1,4 +1,4 @@
-//! The Raft log from outside: durability, damage, and openraft's own suite.
+//! Black-box tests of the Raft log: durability, corruption, and openraft's storage suite.
 //!
 //! Must not know: how the log's modules work together.
 

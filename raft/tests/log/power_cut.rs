@@ -1,6 +1,6 @@
-//! Power goes away between any two disk calls: within a group's write, a roll to the next segment,
-//! a recycling, or while a log that was torn is being opened. What was acknowledged is there, and
-//! the log is a prefix of its records.
+//! Simulates a power failure between any two disk calls: during a group write, a segment roll,
+//! segment recycling, or the recovery of a torn log. All acknowledged records must survive, and the
+//! recovered log must be a prefix of the written records.
 //!
 //! Must not know: openraft.
 
@@ -13,7 +13,7 @@ use engram_raft::log::{Driver, LogPosition, MemoryLogFiles};
 
 use crate::support::{ManualLog, Plain, entry};
 
-/// Numbers from a seed: the test's only source of choice (xorshift).
+/// A seeded xorshift generator, which is the test's only source of randomness.
 struct Dice(u64);
 
 impl Dice {
@@ -25,7 +25,7 @@ impl Dice {
     }
 }
 
-/// What a log holds after some record.
+/// The contents of the log after a given record.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 struct LogContents {
     entries: Vec<Plain>,
@@ -44,11 +44,11 @@ impl LogContents {
     }
 }
 
-/// A member's log with what it must hold after each record, oldest first.
+/// A log together with its expected contents after each record, oldest first.
 struct LogUnderTest {
     hand: ManualLog,
     history: Vec<LogContents>,
-    /// How many of the states in `history` are past: at least the last of these is durable.
+    /// The index in `history` of the latest state that is known to be durable.
     durable: Arc<AtomicUsize>,
     term: u64,
 }
@@ -64,7 +64,7 @@ impl LogUnderTest {
         self.history.last().expect("the first state is there from the start").clone()
     }
 
-    /// A callback that says that everything up to now is durable.
+    /// Returns a sync callback that marks all states so far as durable.
     fn acknowledge(&self) -> engram_raft::log::SyncCallback {
         let (durable, upto) = (Arc::clone(&self.durable), self.history.len() - 1);
         Box::new(move |result: io::Result<()>| {
@@ -118,7 +118,7 @@ impl LogUnderTest {
         self.hand.log.save_committed(LogPosition { term, index })
     }
 
-    /// Lives until the disk fails or the script ends.
+    /// Runs random operations until the disk fails or `steps` operations are done.
     fn live(&mut self, dice: &mut Dice, steps: u64) {
         for _ in 0..steps {
             let outcome = match dice.throw(10) {
@@ -142,20 +142,23 @@ impl LogUnderTest {
         }
     }
 
-    /// The states a crash may leave: from the last acknowledged on.
+    /// Returns the states that a crash may leave behind: the last acknowledged state and all later
+    /// ones.
     fn possible(&self) -> &[LogContents] {
         &self.history[self.durable.load(Ordering::Acquire)..]
     }
 }
 
-/// A crash of which each unsynced sector survives with a chance of its own, all survive, or none.
+/// Simulates a crash in which each unsynced sector survives with a randomly chosen probability,
+/// from 0 to 1.
 fn crash(files: &MemoryLogFiles, dice: &mut Dice) -> MemoryLogFiles {
     let of_eight = dice.throw(9);
     files.fork(|| dice.throw(8) < of_eight)
 }
 
-/// One life that ends after `calls` disk calls, a second that ends while the log is being opened or
-/// soon after, and a third that must find what the first two acknowledged.
+/// Runs the log three times. The first run crashes after `calls` disk calls, the second crashes
+/// during or soon after recovery, and the third must find everything acknowledged before. Returns
+/// whether the first run finished without a disk failure.
 fn lives(seed: u64, calls: u64) -> bool {
     let mut dice = Dice(seed.wrapping_mul(0x9E37_79B9_7F4A_7C15) | 1);
     let files = MemoryLogFiles::new();
@@ -199,9 +202,10 @@ fn lives(seed: u64, calls: u64) -> bool {
 
 #[test]
 fn power_may_go_at_any_disk_call() {
-    // Seed 9 once found a segment without its head: the vote in it went with the next purge.
+    // Seed 9 covers a regression: a segment was left without its leading copy of the vote, and the
+    // next purge lost the vote.
     for seed in 0..12 {
-        // Until the first life got to the end of its script.
+        // Move the crash point forward until the first run completes all its operations.
         let _ = (0..400).find(|calls| lives(seed, *calls));
     }
 }

@@ -1,6 +1,7 @@
-//! openraft's storage suite on the segmented log, driven by its real thread over real files.
+//! Runs openraft's storage test suite against the segmented log, with its driver thread and real
+//! files.
 //!
-//! Must not know: the store; the suite wants a state machine, and the smallest will do.
+//! Must not know: the store. The suite needs a state machine, and a minimal one is enough.
 
 use std::io;
 use std::sync::{Arc, Mutex, PoisonError};
@@ -14,7 +15,7 @@ use openraft::{OptionalSend, RaftSnapshotBuilder};
 
 use crate::support::OWNER;
 
-/// A state machine that remembers only how far it is.
+/// A minimal state machine that tracks only its applied position and membership.
 #[derive(Debug, Clone, Default)]
 struct Counter {
     applied: Arc<Mutex<(Option<RaftLogId>, StoredMembership)>>,
@@ -85,7 +86,7 @@ impl RaftStateMachine<TypeConfig> for Counter {
 
 struct Builder;
 
-/// Ends the log before its directory goes.
+/// Closes the log before its temporary directory is removed.
 struct LogGuard {
     running: RunningLog,
     _directory: tempfile::TempDir,
@@ -103,7 +104,7 @@ impl StoreBuilder<TypeConfig, RaftLog, Counter, LogGuard> for Builder {
     ) -> Result<(LogGuard, RaftLog, Counter), openraft::StorageError<TypeConfig>> {
         let directory = tempfile::tempdir().expect("a temporary directory");
         let files = RealLogFiles::open(directory.path()).expect("a log directory");
-        // A cache of nothing: what the suite reads comes from the files.
+        // Disable the cache, so that the suite reads from the files.
         let limits =
             LogLimits { segment_bytes: 64 * 1024, cached_bytes_max: 0, ..LogLimits::default() };
         let (log, running) =

@@ -1,4 +1,4 @@
-//! What the log's tests share: a plain entry, and a log driven by hand.
+//! Shared helpers for the log tests: a simple entry type and a manually driven log.
 //!
 //! Must not know: openraft.
 
@@ -56,7 +56,7 @@ pub(crate) fn entry(term: u64, index: u64, length: usize) -> Plain {
     Plain { term, index, payload }
 }
 
-/// A log whose driver steps only when a test says so.
+/// A log whose driver advances only when the test steps it.
 pub(crate) struct ManualLog {
     pub(crate) log: Log<Plain>,
     pub(crate) driver: Driver<Plain>,
@@ -73,7 +73,7 @@ impl ManualLog {
         Ok(Self { log, driver, torn: torn.is_some() })
     }
 
-    /// Appends without a sync; the flag is raised when the entries are durable.
+    /// Appends entries without syncing. Returns a flag that is set once the entries are durable.
     pub(crate) fn append(&self, entries: Vec<Plain>) -> Arc<AtomicBool> {
         let durable = Arc::new(AtomicBool::new(false));
         let raised = Arc::clone(&durable);

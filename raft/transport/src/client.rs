@@ -1,8 +1,8 @@
-//! The calling side: one lazily opened connection per peer and lane.
+//! The client side of the peer transport, with one lazily opened connection per peer and lane.
 //!
-//! Invariants: nothing is connected before it is used; a broken connection is opened again by the
-//! next call; lanes never share a connection, so a snapshot cannot hold a heartbeat up.
-//! Must not know: what a call means.
+//! Invariants: a connection is opened on first use; the next call reopens a broken connection;
+//! lanes never share a connection, so a snapshot cannot delay a heartbeat. Must not know: the
+//! meaning of a call.
 
 use std::collections::HashMap;
 use std::net::IpAddr;
@@ -22,7 +22,7 @@ use crate::connect::{self, Address, PeerDialer};
 use crate::limits;
 use crate::status::from_status;
 
-/// The way to the peers over HTTP/2.
+/// The peer transport that uses gRPC over HTTP/2.
 #[derive(Default)]
 pub struct TonicTransport {
     peers: Mutex<HashMap<Key, Arc<PeerLane>>>,
@@ -32,12 +32,12 @@ pub struct TonicTransport {
 type Key = (u64, Vec<String>, Lane);
 
 impl TonicTransport {
-    /// A transport without connections, for peers in the clear.
+    /// Creates a transport that connects to peers without TLS.
     pub fn new() -> Self {
         Self::default()
     }
 
-    /// A transport without connections, which makes them so.
+    /// Creates a transport that opens its connections with the given dialer.
     pub fn with(dialing: PeerDialer) -> Self {
         Self { dialing, ..Self::default() }
     }
@@ -59,7 +59,7 @@ impl Transport for TonicTransport {
     }
 }
 
-/// One lane to one peer.
+/// The gRPC client for one peer on one lane.
 struct PeerLane {
     client: PeerClient<Channel>,
 }
@@ -72,7 +72,7 @@ impl PeerLane {
             Lane::Heartbeat => limits::PING_TIMEOUT,
             Lane::Log | Lane::Snapshot | Lane::Requests => limits::BULK_PING_TIMEOUT,
         };
-        // The authority of a request; the connector decides where it goes.
+        // This URI only sets the request's authority. The connector chooses the actual address.
         let endpoint = Endpoint::from_static("http://peer")
             .http2_keep_alive_interval(limits::PING_INTERVAL)
             .keep_alive_timeout(ping_timeout)
@@ -80,8 +80,8 @@ impl PeerLane {
             .initial_stream_window_size(limits::STREAM_WINDOW_BYTES)
             .initial_connection_window_size(limits::CONNECTION_WINDOW_BYTES)
             .max_frame_size(limits::FRAME_BYTES_MAX)
-            // Heartbeats given up under load have late answers; by default the thousandth of them
-            // would end the connection and every call on it.
+            // Heartbeats that time out under load get late responses. By default, about a thousand
+            // of those would close the connection and fail every call on it.
             .http2_max_local_error_reset_streams(None);
         let dialing = dialing.clone();
         let connector = tower::service_fn(move |_: http::Uri| {
@@ -94,8 +94,8 @@ impl PeerLane {
     }
 }
 
-/// A stream under a name of its own: the compiler cannot prove a boxed one `Send` inside tonic's
-/// generic calls.
+/// A named wrapper for a boxed stream. Without it, the compiler cannot prove that the stream is
+/// `Send` inside tonic's generic calls.
 struct Messages<T>(BoxStream<'static, T>);
 
 impl<T> Stream for Messages<T> {

@@ -1,8 +1,7 @@
-//! Connections to a peer: its URLs in turn, each by the address that answers, without delay, and
-//! quick to notice a dead peer.
+//! Opens connections to a peer. Tries its URLs in order, uses the first address that responds, and
+//! configures the socket for low latency and fast detection of a dead peer.
 //!
-//! Must not know: HTTP, files. Which certificates are presented and trusted is decided by
-//! [`PeerTls`].
+//! Must not know: HTTP, files. [`PeerTls`] decides which certificates are presented and trusted.
 
 use std::io;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
@@ -22,39 +21,40 @@ use tokio_rustls::TlsConnector;
 
 use crate::limits;
 
-/// The rules for connections to `https` and `unixs` URLs, asked again for each connection.
+/// Provides the TLS configuration for `https` and `unixs` peer URLs. It is called again for each
+/// connection.
 pub type PeerTls = Arc<dyn Fn() -> Arc<rustls::ClientConfig> + Send + Sync>;
 
-/// What all connections to peers have in common.
+/// The settings shared by all outgoing peer connections.
 #[derive(Clone, Default)]
 pub struct PeerDialer {
-    /// None for peers in the clear.
+    /// The TLS configuration, or `None` if peers use plaintext.
     pub tls: Option<PeerTls>,
-    /// The address that connections over TCP come from; the system chooses without one.
+    /// The local address for outgoing TCP connections. If `None`, the operating system chooses it.
     pub source: Option<IpAddr>,
 }
 
-/// Where a peer is, by one of its URLs.
+/// The dial target for one of a peer's URLs.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Address {
     place: DialAddress,
-    /// The name required in its certificate; `None` without TLS.
+    /// The name required in the peer's certificate, or `None` without TLS.
     server_name: Option<String>,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq)]
 enum DialAddress {
-    /// `host:port`
+    /// A TCP address in the form `host:port`.
     Tcp(String),
     Unix(PathBuf),
 }
 
-/// Any connection.
+/// A connected byte stream: TCP or Unix socket, with or without TLS.
 pub(crate) trait PeerSocket: AsyncRead + AsyncWrite + Send + Unpin {}
 
 impl<T: AsyncRead + AsyncWrite + Send + Unpin> PeerSocket for T {}
 
-/// No address of the peer took the connection: nothing was sent.
+/// The error when none of a peer's addresses accepted a connection. No request was sent.
 #[derive(Debug, thiserror::Error)]
 #[error("cannot connect to {address}: {source}")]
 pub(crate) struct ConnectError {
@@ -62,9 +62,9 @@ pub(crate) struct ConnectError {
     source: io::Error,
 }
 
-/// Tries the addresses in turn.
+/// Tries the addresses in order and returns the first connection.
 ///
-/// *Errors*: [`ConnectError`] of the last one.
+/// *Errors*: the [`ConnectError`] of the last address.
 pub(crate) async fn connect(
     addresses: Arc<[Address]>,
     dialing: PeerDialer,
@@ -113,10 +113,10 @@ pub(crate) async fn resolve(url: &PeerUrl) -> Vec<IpAddr> {
     }
 }
 
-/// Connects to the first of the addresses that answers: each is tried in turn, and without waiting
-/// for one that is silent.
+/// Connects to the first address that responds. The attempts are staggered, so an unresponsive
+/// address does not delay the next.
 ///
-/// *Errors*: the last one, once all have failed.
+/// *Errors*: the last error, once all attempts have failed.
 async fn connect_first(
     addresses: Vec<SocketAddr>,
     source: Option<IpAddr>,
@@ -141,7 +141,8 @@ async fn connect_first(
     }
 }
 
-/// Connects from an address of ours; one of another family cannot be meant.
+/// Connects to `address` from the local address `source`. A source of a different IP family is
+/// ignored.
 async fn dial(address: SocketAddr, source: Option<IpAddr>) -> io::Result<TcpStream> {
     let Some(source) = source.filter(|source| source.is_ipv4() == address.is_ipv4()) else {
         return TcpStream::connect(address).await;
@@ -151,7 +152,8 @@ async fn dial(address: SocketAddr, source: Option<IpAddr>) -> io::Result<TcpStre
     socket.connect(address).await
 }
 
-/// The connection as it is, or with TLS over it.
+/// Performs the TLS handshake if the address requires TLS, and otherwise returns the stream
+/// unchanged.
 async fn secured(
     stream: impl PeerSocket + 'static,
     address: &Address,
@@ -168,7 +170,7 @@ async fn secured(
     Ok(Box::new(stream.map_err(late)??))
 }
 
-/// Sets what both ends of a connection want of its socket.
+/// Sets the socket options that both ends of a peer connection use.
 pub fn prepare(stream: &TcpStream) -> io::Result<()> {
     stream.set_nodelay(true)?;
     let socket = SockRef::from(stream);
@@ -180,7 +182,7 @@ pub fn prepare(stream: &TcpStream) -> io::Result<()> {
     socket.set_keepalive(true)
 }
 
-/// The address of a peer URL; `None` if this transport cannot use it.
+/// Parses a peer URL into a dial target. Returns `None` if this transport cannot use the URL.
 pub(crate) fn address_of(url: &str) -> Option<Address> {
     let (scheme, rest) = url.split_once(':')?;
     let secure = matches!(scheme, "https" | "unixs");
@@ -219,8 +221,8 @@ mod tests {
 
     use super::*;
 
-    /// A listener that neither takes a connection nor refuses it, as behind a route that drops
-    /// packets, and the connections that fill it.
+    /// Returns a listener that neither accepts nor refuses connections, as if packets were dropped,
+    /// together with the connections that fill its backlog.
     async fn silent() -> (TcpListener, Vec<TcpStream>) {
         let socket = tokio::net::TcpSocket::new_v4().expect("a socket");
         socket.bind("127.0.0.1:0".parse().expect("an address")).expect("a free port");

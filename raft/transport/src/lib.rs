@@ -1,11 +1,12 @@
-//! The peer transport over tonic: heartbeats, log and snapshots on connections of their own.
+//! The peer transport over tonic, with separate connections for heartbeats, log replication and
+//! snapshots.
 //!
-//! [`TonicTransport`] is the calling side, [`serve`] the listening side; both speak
-//! `engram.peer.Peer` over HTTP/2, so that a plain TCP proxy may stand between two members.
+//! [`TonicTransport`] is the client side and [`serve`] is the server side. Both speak
+//! `engram.peer.Peer` over HTTP/2, so a plain TCP proxy can sit between two members.
 //!
-//! Invariants: a dead connection is noticed within seconds (HTTP/2 pings, TCP user timeout); a call
-//! that certainly never reached its peer is distinguished from one that may have.
-//! Must not know: openraft, what a call means. Identities are checked by the handler.
+//! Invariants: a dead connection is detected within seconds (HTTP/2 pings, TCP user timeout); a
+//! call that certainly never reached its peer is distinguished from a call that may have. Must not
+//! know: openraft, the meaning of a call. The handler checks identities.
 
 mod client;
 mod connect;

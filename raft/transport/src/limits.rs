@@ -1,53 +1,55 @@
-//! Every bound of this room in one place.
+//! The timeouts and size limits of the peer transport.
 
 use std::time::Duration;
 
-/// The addresses of a name are known within this time.
+/// The timeout for resolving a host name.
 pub(crate) const RESOLVE_TIMEOUT: Duration = Duration::from_secs(3);
 
-/// A connection attempt to one address ends after this time.
+/// The timeout for a connection attempt to one address.
 pub(crate) const CONNECT_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// A name's next address is tried too when the one before has said nothing for this time.
+/// The delay before a host's next address is also tried while the previous attempt is still
+/// pending.
 ///
 /// *Source*: RFC 8305, section 5.
 pub(crate) const CONNECT_NEXT_AFTER: Duration = Duration::from_millis(250);
 
-/// A TLS handshake over it ends after this time.
+/// The timeout for a TLS handshake.
 pub(crate) const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(3);
 
-/// A silent connection is asked for a sign of life at this interval.
+/// The interval between HTTP/2 keepalive pings on an idle connection.
 pub(crate) const PING_INTERVAL: Duration = Duration::from_secs(1);
 
-/// A connection for heartbeats without an answer to that is given up after this time.
+/// The timeout for a ping response on a heartbeat connection, after which the connection is closed.
 pub(crate) const PING_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// The same for connections that carry large messages: the question waits behind what was sent
-/// before it, up to a window's worth, which a line of 1 MB/s takes ten seconds for. That the peer's
-/// machine is gone shows by [`TCP_USER_TIMEOUT`] long before.
+/// The timeout for a ping response on connections that carry large messages. The ping queues behind
+/// up to one window of data, which takes about ten seconds on a 1 MB/s link. [`TCP_USER_TIMEOUT`]
+/// detects a dead host much sooner.
 pub(crate) const BULK_PING_TIMEOUT: Duration = Duration::from_secs(30);
 
-/// Bytes that wait in this machine's socket before more are taken, besides what is on the line:
-/// what is urgent on the same connection waits behind no more than these.
+/// The maximum number of unsent bytes in the local socket buffer, not counting bytes in flight.
+/// This limits how much data an urgent frame on the same connection queues behind.
 pub(crate) const UNSENT_BYTES_MAX: u32 = 256 << 10;
 
 /// Data that the peer's kernel does not acknowledge for this long breaks the connection.
 pub(crate) const TCP_USER_TIMEOUT: Duration = Duration::from_secs(3);
 
-/// Largest message, in bytes: one entry may hold a single large command, plus its envelope.
+/// The maximum message size in bytes. One entry may hold a single large command, plus its envelope.
 pub(crate) const MESSAGE_BYTES_MAX: usize = 96 << 20;
 
-/// HTTP/2 window of one stream, in bytes: what a lane can have on its way without waiting.
+/// The HTTP/2 flow-control window of one stream in bytes, which is how much data a lane can have in
+/// flight.
 pub(crate) const STREAM_WINDOW_BYTES: u32 = 8 << 20;
 
 /// HTTP/2 window of a connection, in bytes.
 pub(crate) const CONNECTION_WINDOW_BYTES: u32 = 16 << 20;
 
-/// Calls on one connection that were cancelled before the server accepted them. tokio lets a task
-/// read fewer calls than this in one turn.
+/// The maximum number of calls per connection that may be cancelled before the server accepts them.
+/// tokio lets a task read fewer calls than this before it yields.
 pub(crate) const PENDING_RESETS_MAX: usize = 32_768;
 
-/// Largest HTTP/2 frame, in bytes: fewer frames for large appends.
+/// The maximum HTTP/2 frame size in bytes. A large value means fewer frames for large appends.
 pub(crate) const FRAME_BYTES_MAX: u32 = 256 << 10;
 
 const _: () = assert!(PING_TIMEOUT.as_secs() < BULK_PING_TIMEOUT.as_secs());

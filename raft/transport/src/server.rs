@@ -1,6 +1,6 @@
-//! The listening side: hands each call to the member's handler.
+//! The server side of the peer transport, which passes each call to the member's handler.
 //!
-//! Must not know: what a call means.
+//! Must not know: the meaning of a call.
 
 use std::future::Future;
 use std::io;
@@ -23,13 +23,14 @@ use crate::connect;
 use crate::limits;
 use crate::status::to_status;
 
-/// The gRPC service of a member's handler.
+/// Exposes a member's peer handler as a gRPC service.
 pub struct PeerService {
     handler: Arc<dyn PeerHandler>,
 }
 
 impl PeerService {
-    /// The service, with this room's limits, to be mounted on a server.
+    /// Creates the gRPC service with this crate's message size limits, ready to be added to a
+    /// server.
     pub fn server(handler: Arc<dyn PeerHandler>) -> PeerServer<Self> {
         PeerServer::new(Self { handler })
             .max_decoding_message_size(limits::MESSAGE_BYTES_MAX)
@@ -37,13 +38,13 @@ impl PeerService {
     }
 }
 
-/// Answers peers on the connections of `incoming` until `stop` resolves, then drops all their
+/// Serves peer calls on the connections from `incoming` until `stop` resolves, then drops all
 /// connections.
 ///
-/// To be run on the member's consensus runtime (`Consensus::runtime`), so that no client's request
-/// delays a heartbeat.
+/// Run it on the member's consensus runtime (`Consensus::runtime`), so that client requests cannot
+/// delay a heartbeat.
 ///
-/// *Errors*: the server could not go on.
+/// *Errors*: the gRPC server failed.
 pub async fn serve<C>(
     incoming: impl Stream<Item = io::Result<C>>,
     handler: Arc<dyn PeerHandler>,
@@ -54,13 +55,14 @@ where
 {
     let server = Server::builder()
         .http2_keepalive_interval(Some(limits::PING_INTERVAL))
-        // Which lane a connection is for, only its caller knows.
+        // Use the longer ping timeout, because only the client knows which lane a connection
+        // belongs to.
         .http2_keepalive_timeout(Some(limits::BULK_PING_TIMEOUT))
         .initial_stream_window_size(limits::STREAM_WINDOW_BYTES)
         .initial_connection_window_size(limits::CONNECTION_WINDOW_BYTES)
         .max_frame_size(limits::FRAME_BYTES_MAX)
-        // By default, 20 calls that are cancelled before they are accepted end the connection,
-        // which happens after a pause.
+        // By default, the connection is closed after 20 calls are cancelled before they are
+        // accepted, which happens after this process stalls.
         .http2_max_pending_accept_reset_streams(Some(limits::PENDING_RESETS_MAX))
         // By default, 1,024 late frames of finished calls end the connection.
         .http2_max_local_error_reset_streams(None)
@@ -82,7 +84,7 @@ fn reject_web_pages(request: Request<()>) -> Result<Request<()>, Status> {
     }
 }
 
-/// The connections of plain TCP listeners.
+/// Returns a stream of the connections accepted by plain TCP listeners.
 pub fn tcp_incoming(listeners: Vec<TcpListener>) -> impl Stream<Item = io::Result<TcpStream>> {
     stream::select_all(listeners.into_iter().map(accepted))
 }
@@ -93,12 +95,13 @@ fn accepted(listener: TcpListener) -> BoxStream<'static, io::Result<TcpStream>> 
             match listener.accept().await {
                 Ok((stream, _)) => match connect::prepare(&stream) {
                     Ok(()) => return Some((Ok(stream), listener)),
-                    // The peer has gone again already.
+                    // The peer has already disconnected.
                     Err(error) => tracing::debug!(%error, "a peer's connection broke at once"),
                 },
                 Err(error) => {
                     tracing::warn!(%error, "cannot accept a peer's connection");
-                    // Out of descriptors, most likely: give others the time to close theirs.
+                    // The process has probably run out of file descriptors. Wait for some to be
+                    // closed.
                     tokio::time::sleep(limits::CONNECT_TIMEOUT).await;
                 }
             }
@@ -107,7 +110,8 @@ fn accepted(listener: TcpListener) -> BoxStream<'static, io::Result<TcpStream>> 
     stream::unfold(listener, accept).boxed()
 }
 
-/// Spelled out the way `async_trait` spells it: it does not see what a macro inside brings.
+/// Generates unary handlers with the signatures that `async_trait` would produce, because
+/// `async_trait` cannot see methods that a macro expands to.
 macro_rules! handle {
     ($($name:ident: $request:ident => $response:ident;)*) => {$(
         fn $name<'life, 'call>(
@@ -159,7 +163,8 @@ impl Peer for PeerService {
     }
 }
 
-/// The messages of a stream up to its end or its failure: the handler takes both for the end.
+/// Yields the messages of a stream until it ends or fails. The handler sees both cases as the end
+/// of the stream.
 fn whole<T: Send + 'static>(messages: Streaming<T>) -> BoxStream<'static, T> {
     let good = messages.take_while(|message| {
         if let Err(status) = message {

@@ -1,7 +1,7 @@
-//! A peer's refusals as gRPC status codes, and back.
+//! Converts peer errors to gRPC status codes and back.
 //!
-//! Invariant: only what certainly was not handled comes back as such.
-//! Must not know: which call failed.
+//! Invariant: a call is reported as not handled only if that is certain. Must not know: which call
+//! failed.
 
 use std::error::Error;
 
@@ -10,7 +10,7 @@ use tonic::{Code, Status};
 
 use crate::connect::ConnectError;
 
-/// The status a handler's refusal is sent as.
+/// Converts a handler's error to the gRPC status that is sent to the caller.
 pub(crate) fn to_status(error: PeerError) -> Status {
     let text = error.to_string();
     match error {
@@ -20,7 +20,7 @@ pub(crate) fn to_status(error: PeerError) -> Status {
     }
 }
 
-/// What a failed call means to its caller.
+/// Converts the gRPC status of a failed call to a peer error.
 pub(crate) fn from_status(status: &Status) -> PeerError {
     if is_connect_error(status) {
         return PeerError::Unreachable(status.message().to_owned());

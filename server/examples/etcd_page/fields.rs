@@ -1,10 +1,10 @@
-//! The fields whose support level or proof differs from their RPC's.
+//! The protobuf fields whose support level or tests differ from those of their RPC.
 //!
-//! Invariant: each row names fields that there are, and no field is named twice; tests hold it.
+//! Invariant: every listed field exists and is listed only once; tests enforce this.
 
 use crate::support::{SupportClaim, better, noted, partly, same};
 
-/// Fields of one message.
+/// Fields of one message that share a support level.
 pub(super) struct MessageFields {
     pub(super) message: &'static str,
     pub(super) fields: &'static [&'static str],
@@ -23,7 +23,7 @@ const HEADER: &str = "services/kv::a_put_is_read_back_with_a_full_header";
 const FRAGMENTS: &str = "hub/previous_and_fragments::large_answers_are_split_for_those_who_asked";
 const ON_ONE_STREAM: &str = "services/watch::requests_on_one_stream_are_answered_in_their_order";
 
-/// Every such field.
+/// All fields that have their own row on the compatibility page.
 #[rustfmt::skip]
 pub(super) const ROWS: &[MessageFields] = &[
     row("ResponseHeader", &["cluster_id", "member_id", "raft_term"],
@@ -56,7 +56,7 @@ pub(super) const ROWS: &[MessageFields] = &[
         &["suite auth"])),
 ];
 
-/// The row of a field that has one.
+/// Returns the support claim of a field, if the field has its own row.
 pub(super) fn find(message: &str, field: &str) -> Option<&'static SupportClaim> {
     let row = ROWS.iter().find(|row| row.message == message && row.fields.contains(&field));
     row.map(|row| &row.standing)

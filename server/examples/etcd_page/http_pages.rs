@@ -1,15 +1,15 @@
-//! The tables of endpoints and gateway paths, for the page of what works.
-//! Must not know: how anything is answered.
+//! The tables of HTTP endpoints and gateway paths for the compatibility page. Must not know: how
+//! requests are handled.
 
 use engram_server::{GATEWAY_PATHS, ProbeCheck};
 
 use crate::support::{Counts, SupportClaim, better, missing, noted, partly, same};
 
-/// One page.
+/// An HTTP endpoint and its level of support.
 struct HttpPage {
     path: &'static str,
     methods: &'static str,
-    /// Whether metrics listeners have it too.
+    /// Whether metrics listeners also serve the endpoint.
     on_metrics: bool,
     standing: SupportClaim,
 }
@@ -60,7 +60,7 @@ const ENDPOINTS: &[HttpPage] = &[
         missing("on peers' ports: members speak a protocol of their own", &[])),
 ];
 
-/// Sub-paths of the health pages, one per check.
+/// Returns the sub-paths of `/livez` and `/readyz`, one per check.
 fn checks() -> Vec<String> {
     let group = |name: &'static str, checks: &'static [ProbeCheck]| {
         checks.iter().map(move |check| format!("/{name}/{}", check.name()))
@@ -68,7 +68,7 @@ fn checks() -> Vec<String> {
     group("livez", ProbeCheck::LIVE).chain(group("readyz", ProbeCheck::READY)).collect()
 }
 
-/// How many pages and paths are how.
+/// Counts the HTTP endpoints and the gateway paths by level of support.
 pub(crate) fn counts() -> (Counts, Counts) {
     let (mut pages, mut paths) = (Counts::default(), Counts::default());
     ENDPOINTS.iter().for_each(|endpoint| pages.add(endpoint.standing.state));
@@ -79,7 +79,7 @@ pub(crate) fn counts() -> (Counts, Counts) {
 
 const CHECKED: SupportClaim = same(&[GATEWAY]);
 
-/// The part of `docs/compatibility/etcd.md` about HTTP.
+/// Renders the HTTP section of `docs/compatibility/etcd.md`.
 pub(crate) fn tables() -> String {
     let mut page = String::from(
         "\n## HTTP pages\n\n\

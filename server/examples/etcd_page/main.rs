@@ -44,7 +44,7 @@ writes this page from the service descriptors and from tables in `server/`.
 
 ";
 
-/// The page.
+/// Returns the Markdown source of the etcd compatibility page.
 fn etcd_page() -> String {
     let (body, [requests, answers]) = messages::services();
     let mut rpcs = Counts::default();

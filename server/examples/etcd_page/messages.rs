@@ -1,7 +1,7 @@
-//! The services with their messages, out of the descriptors.
+//! Builds the service and message tables of the compatibility page from the protobuf descriptors.
 //!
 //! Invariants: a message is listed once, under the first RPC that uses it; messages shared by
-//! several services come last. Must not know: what a field means.
+//! several services come last. Must not know: the meaning of a field.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -11,24 +11,24 @@ use crate::fields;
 use crate::rpcs::{RPCS, RpcSupport};
 use crate::support::{Counts, SupportClaim, SupportLevel};
 
-/// On which side of a call a message stands.
+/// Whether a message is part of a request or of a response.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum CallSide {
     Request,
     Answer,
 }
 
-/// One message and the RPC that it first comes with.
+/// A message and the first RPC that uses it.
 #[derive(Debug, Clone)]
 pub(super) struct MessageEntry {
     pub(super) message: MessageDescriptor,
     pub(super) method: &'static RpcSupport,
     pub(super) side: CallSide,
-    /// Whether several services' RPCs have it.
+    /// Whether RPCs of more than one service use the message.
     pub(super) shared: bool,
 }
 
-/// The services and messages that are served, gRPC's own among them.
+/// Returns the descriptors of all served services and messages, including gRPC's health service.
 pub(super) fn pool() -> DescriptorPool {
     let mut pool = DescriptorPool::decode(services::DESCRIPTORS).expect("made by the same build");
     pool.decode_file_descriptor_set(tonic_health::pb::FILE_DESCRIPTOR_SET)
@@ -36,7 +36,7 @@ pub(super) fn pool() -> DescriptorPool {
     pool
 }
 
-/// Every message of every RPC, in the order of the page.
+/// Returns every message of every RPC, in page order.
 pub(super) fn entries(pool: &DescriptorPool) -> Vec<MessageEntry> {
     let mut found: Vec<MessageEntry> = Vec::new();
     let mut services: BTreeMap<String, BTreeSet<&str>> = BTreeMap::new();
@@ -82,7 +82,7 @@ fn inner(kind: &Kind) -> Option<MessageDescriptor> {
     }
 }
 
-/// The fields of a message in rows; fields without their own note share one.
+/// Groups the fields of a message into table rows. Fields without their own note share one row.
 pub(super) fn rows(entry: &MessageEntry) -> Vec<(Vec<String>, Option<&'static SupportClaim>)> {
     let mut plain = Vec::new();
     let mut special = Vec::<(Vec<String>, &SupportClaim)>::new();
@@ -100,7 +100,8 @@ pub(super) fn rows(entry: &MessageEntry) -> Vec<(Vec<String>, Option<&'static Su
     plain.into_iter().chain(special.into_iter().map(|(names, one)| (names, Some(one)))).collect()
 }
 
-/// The part of the page about services, and how many fields are how: of requests, of answers.
+/// Returns the services section of the page, and the number of request fields and response fields
+/// at each support level.
 pub(super) fn services() -> (String, [Counts; 2]) {
     let pool = pool();
     let entries = entries(&pool);

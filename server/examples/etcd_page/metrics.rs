@@ -1,4 +1,4 @@
-//! etcd's series that we export, and those that we do not, with the reason.
+//! The lists of etcd's metrics that Engram exports, and of those that it omits, with the reason.
 //! Must not know: values.
 
 use crate::support::{Counts, SupportLevel};
@@ -98,7 +98,7 @@ const LATER: &[(&str, &str)] = &[
     ("etcd_server_healthchecks_total", "with the first look at `/livez` or `/readyz`"),
 ];
 
-/// etcd's series that have no counterpart.
+/// etcd's metrics that Engram does not export, each with the reason.
 const NOT_EXPORTED: &[(&str, &str)] = &[
     ("etcd_debugging_disk_backend_commit_*", "phases of a bbolt commit"),
     ("etcd_debugging_mvcc_db_compaction_pause_*", "a compaction never blocks reads"),
@@ -116,7 +116,7 @@ const NOT_EXPORTED: &[(&str, &str)] = &[
     ("etcd_server_snapshot_apply_in_progress_total", "installing does not block the member"),
 ];
 
-/// Those that etcd's published alerts and dashboards read.
+/// The metrics that etcd's published alerts and dashboards use.
 const MIXIN: &[&str] = &[
     "etcd_disk_backend_commit_duration_seconds",
     "etcd_disk_wal_fsync_duration_seconds",
@@ -141,7 +141,7 @@ const MIXIN: &[&str] = &[
     "process_resident_memory_bytes",
 ];
 
-/// How many series are how.
+/// Counts the metrics by level of support.
 pub(crate) fn counts() -> Counts {
     let mut counts = Counts::default();
     EXPORTED.iter().for_each(|_| counts.add(SupportLevel::Same));
@@ -150,7 +150,7 @@ pub(crate) fn counts() -> Counts {
     counts
 }
 
-/// The part of `docs/compatibility/etcd.md` about metrics.
+/// Renders the metrics section of `docs/compatibility/etcd.md`.
 pub(crate) fn tables() -> String {
     let mut page = String::from(
         "\n## Metrics\n\n\

@@ -33,7 +33,7 @@ const LEARNED: &str =
     "services/members::a_learner_joins_through_a_follower_serves_little_and_is_promoted";
 const REFUSED: &str = "services/members::refusals_have_etcds_words_and_codes";
 
-/// Every RPC. The first proof is the strongest.
+/// All RPCs. The tests of each are listed with the strongest evidence first.
 #[rustfmt::skip]
 pub(crate) const RPCS: &[RpcSupport] = &[
     rpc(Service::Kv, "Range", same(&[DIFF, GATEWAY, ETCDCTL, AUTH])),

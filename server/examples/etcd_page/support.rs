@@ -2,20 +2,20 @@
 
 use std::collections::BTreeMap;
 
-/// How something of etcd's is here.
+/// The level at which Engram supports an etcd feature.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum SupportLevel {
-    /// As in etcd.
+    /// The feature behaves as in etcd.
     Same,
-    /// As in etcd and more, or without a fault of etcd's.
+    /// The feature does more than in etcd, or lacks an etcd bug.
     Better,
-    /// It works, with the exceptions in the note.
+    /// The feature works, with the exceptions listed in the note.
     Partly,
-    /// Accepted without effect.
+    /// The feature is accepted but has no effect.
     Ignored,
-    /// Refused with a reason.
+    /// The feature is rejected with an explanation.
     Refused,
-    /// Not there.
+    /// The feature is not implemented.
     Missing,
 }
 
@@ -29,7 +29,7 @@ impl SupportLevel {
         SupportLevel::Missing,
     ];
 
-    /// Its word on the page.
+    /// Returns the label of this support level on the page.
     pub(crate) const fn word(self) -> &'static str {
         match self {
             SupportLevel::Same => "same",
@@ -42,54 +42,54 @@ impl SupportLevel {
     }
 }
 
-/// How far something is, and what shows it.
+/// The support level of a feature and the tests that verify it.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct SupportClaim {
     pub(crate) state: SupportLevel,
-    /// What differs; empty when nothing does.
+    /// A description of the differences from etcd, or empty if there are none.
     pub(crate) note: &'static str,
-    /// Suites and tests, the strongest first.
+    /// The suites and tests that verify the claim, with the strongest evidence first.
     pub(crate) proofs: &'static [&'static str],
 }
 
-/// As in etcd.
+/// Returns a claim that the feature behaves as in etcd.
 pub(crate) const fn same(proofs: &'static [&'static str]) -> SupportClaim {
     SupportClaim { state: SupportLevel::Same, note: "", proofs }
 }
 
-/// As in etcd, with a word of explanation.
+/// Returns a claim that the feature behaves as in etcd, with an explanatory note.
 pub(crate) const fn noted(note: &'static str, proofs: &'static [&'static str]) -> SupportClaim {
     SupportClaim { state: SupportLevel::Same, note, proofs }
 }
 
-/// Better than in etcd, in what the note says.
+/// Returns a claim that the feature improves on etcd as the note describes.
 pub(crate) const fn better(note: &'static str, proofs: &'static [&'static str]) -> SupportClaim {
     SupportClaim { state: SupportLevel::Better, note, proofs }
 }
 
-/// Works, with the exceptions in the note.
+/// Returns a claim that the feature works, with the exceptions in the note.
 pub(crate) const fn partly(note: &'static str, proofs: &'static [&'static str]) -> SupportClaim {
     SupportClaim { state: SupportLevel::Partly, note, proofs }
 }
 
-/// Not there, for the reason given.
+/// Returns a claim that the feature is not implemented, for the reason in the note.
 pub(crate) const fn missing(note: &'static str, proofs: &'static [&'static str]) -> SupportClaim {
     SupportClaim { state: SupportLevel::Missing, note, proofs }
 }
 
 impl SupportClaim {
-    /// The last three cells of a row.
+    /// Formats the last three cells of a table row: the support level, the note and the tests.
     pub(crate) fn cells(&self) -> String {
         format!("{} | {} | {} |", self.state.word(), self.note, proofs(self.proofs))
     }
 }
 
-/// The cell of what shows something.
+/// Formats the table cell that lists the verifying tests.
 fn proofs(all: &[&str]) -> String {
     all.iter().map(|proof| format!("`{proof}`")).collect::<Vec<_>>().join(", ")
 }
 
-/// How many of a kind are in each state.
+/// The number of features of one kind at each support level.
 #[derive(Debug, Default)]
 pub(crate) struct Counts(BTreeMap<SupportLevel, usize>);
 

@@ -1,4 +1,4 @@
-//! Whether the page says all, and only what is so.
+//! Tests that the etcd compatibility page is complete and accurate.
 
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
@@ -21,7 +21,7 @@ fn the_page_is_generated_from_the_tables() {
     assert!(page() == etcd_page(), "docs/compatibility/etcd.md: run `cargo xtask generate`");
 }
 
-/// Every cell pair of message and field on the page.
+/// Returns every pair of message name and field name listed on the page.
 fn on_the_page() -> BTreeSet<(String, String)> {
     let mut message = String::new();
     let mut found = BTreeSet::new();
@@ -74,7 +74,7 @@ fn words_are_about_fields_that_there_are() {
     }
 }
 
-/// The source of what a proof names: a suite's folder or file, or a test's file.
+/// Returns the source code that a proof refers to: a suite's folder or file, or a test's file.
 fn source(proof: &str) -> String {
     let mut text = String::new();
     match proof.strip_prefix("suite ") {
@@ -102,7 +102,7 @@ fn read(path: &Path, text: &mut String) {
     folder.for_each(|entry| read(&entry.expect("an entry").path(), text));
 }
 
-/// `hashedPassword` as Rust writes it.
+/// Converts a camel-case name such as `hashedPassword` to snake case.
 fn snake(name: &str) -> String {
     let mut snake = String::new();
     let mut lower = false;
@@ -116,7 +116,7 @@ fn snake(name: &str) -> String {
     snake
 }
 
-/// `cancel_request` as Rust names a choice.
+/// Converts a snake-case name such as `cancel_request` to the Pascal case of a Rust enum variant.
 fn pascal(name: &str) -> String {
     let words = name.split('_').map(|word| {
         let (first, rest) = word.split_at(word.len().min(1));
@@ -132,7 +132,7 @@ fn names(text: &str, name: &str) -> bool {
     })
 }
 
-/// Suites that hold whole answers against the real etcd's.
+/// The suites that compare complete responses with etcd's.
 const WHOLE: &[&str] = &["suite diff", "suite auth", "suite gateway", "suite etcdctl"];
 
 fn is_shown(entry: &MessageEntry, field: &str, standing: &SupportClaim) -> bool {
@@ -161,7 +161,8 @@ fn what_is_said_to_show_a_field_names_it() {
     assert!(lacking.is_empty(), "{lacking:#?}");
 }
 
-/// The paths that the suite `gateway` takes from the page itself.
+/// The path prefixes that the `gateway` suite reads from the compatibility page instead of naming
+/// them in its source.
 const FROM_THE_PAGE: &[&str] = &["/livez/", "/readyz/"];
 
 #[test]

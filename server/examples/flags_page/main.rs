@@ -9,7 +9,7 @@ fn main() {
     print!("{}", flags_page());
 }
 
-/// The page `docs/compatibility/flags.md`.
+/// Returns the Markdown source of `docs/compatibility/flags.md`.
 fn flags_page() -> String {
     let mut page = String::from(
         "# Flags of etcd 3.7 in `engram server`\n\n\

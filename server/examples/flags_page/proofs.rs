@@ -1,9 +1,9 @@
-//! Which test or suite shows a flag at work, for the page of flags.
+//! Maps flags to the test or suite that verifies their effect, for the flags page.
 //!
-//! Invariant: each flag is in the table and appears in the source of its proof. A test checks that,
-//! and `cargo xtask tidy` checks that the proof exists. Must not know: what a flag does.
+//! Invariant: each listed flag exists and appears in the source of its test. A test checks that,
+//! and `cargo xtask tidy` checks that the named test exists. Must not know: the effect of a flag.
 
-/// What shows something, and the flags that it is started with.
+/// Each test or suite, with the flags whose effect it verifies.
 pub(super) const SHOWN: &[(&str, &[&str])] = &[
     (
         "binary/config::kubeadms_static_pod_starts_unchanged",
@@ -91,7 +91,7 @@ pub(super) const SHOWN: &[(&str, &[&str])] = &[
     ("binary/console::other_host_names_are_served_only_when_asked_for", &["console"]),
 ];
 
-/// What shows a flag.
+/// Returns the test or suite that verifies a flag, if any.
 pub(super) fn by(flag: &str) -> Option<&'static str> {
     SHOWN.iter().find(|(_, flags)| flags.contains(&flag)).map(|(proof, _)| *proof)
 }

@@ -6,22 +6,22 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 
 use crate::tls::PeerCertificate;
 
-/// What a request's extensions say of the connection it came over.
+/// Information about a request's connection, stored in the request's extensions.
 #[derive(Debug, Clone, Default)]
 pub struct ConnectionInfo {
-    /// Where it comes from; none for a unix socket.
+    /// The client's address, or `None` for a Unix socket.
     pub remote: Option<SocketAddr>,
-    /// Where it came in; none for a unix socket.
+    /// The local address of the connection, or `None` for a Unix socket.
     pub local: Option<SocketAddr>,
-    /// Whether it is encrypted.
+    /// Whether the connection uses TLS.
     pub secure: bool,
-    /// The verified certificate that was shown.
+    /// The verified certificate that the client presented, if any.
     pub certificate: Option<Arc<PeerCertificate>>,
-    /// Those that are on their way over it.
+    /// The counter of large responses in flight on this connection.
     pub(crate) long_answers: LongResponses,
 }
 
-/// The long answers that are on their way over a connection. Clones are of the same one.
+/// Counts the large responses that are being sent on a connection. Clones share the count.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct LongResponses(Arc<AtomicUsize>);
 
@@ -30,7 +30,7 @@ pub(crate) struct LongResponses(Arc<AtomicUsize>);
 pub(crate) struct LongResponseGuard(LongResponses);
 
 impl LongResponses {
-    /// One more.
+    /// Counts one more large response until the returned guard is dropped.
     pub(crate) fn begin(&self) -> LongResponseGuard {
         self.0.fetch_add(1, Ordering::Relaxed);
         LongResponseGuard(self.clone())

@@ -18,19 +18,19 @@ use super::grpc::router::GrpcRouter;
 use super::http::{Access, not_found};
 use crate::member::Member;
 
-/// Which of its two halves a port serves.
+/// The protocols that a client port serves.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum PortServices {
     /// gRPC and HTTP.
     Both,
-    /// Only gRPC: HTTP has ports of its own.
+    /// Only gRPC, because HTTP is served on separate ports.
     Grpc,
     /// Only HTTP.
     Http,
 }
 
-/// The client port's service. The server clones it for each connection and request, so it is one
-/// pointer.
+/// The client port's service. The server clones it for each connection and request, so it is a
+/// single pointer.
 #[derive(Clone)]
 pub(crate) struct Dispatch(Arc<DispatchTargets>);
 
@@ -42,7 +42,7 @@ struct DispatchTargets {
 }
 
 impl Dispatch {
-    /// Joins the services and the HTTP pages of a member.
+    /// Creates the dispatcher for a member's gRPC services and HTTP pages.
     pub(crate) fn new(member: &Arc<Member>, serves: PortServices) -> Self {
         let grpc = GrpcRouter::new(Arc::clone(member));
         let http = crate::api::http::client_pages(Arc::clone(member), grpc.clone());
@@ -58,8 +58,8 @@ impl Dispatch {
         Dispatch(Arc::new(DispatchTargets { grpc, http, access, serves: PortServices::Http }))
     }
 
-    /// Whether a connection's pings are limited. Compat: not where Go's HTTP server has the
-    /// connection in etcd, which includes a TLS port that gRPC and HTTP share.
+    /// Returns whether the ping rate limit applies to a connection. Compat: it does not apply where
+    /// etcd uses Go's HTTP server, which includes a TLS port shared by gRPC and HTTP.
     pub(crate) fn limits_pings(&self, connection: &ConnectionInfo) -> bool {
         match self.0.serves {
             PortServices::Both => !connection.secure,
@@ -69,7 +69,7 @@ impl Dispatch {
     }
 }
 
-/// Whether a request is a call that gRPC can be asked.
+/// Returns whether a request is a gRPC call: an HTTP/2 POST with a gRPC content type.
 fn is_call<B>(request: &Request<B>) -> bool {
     request.version() == http::Version::HTTP_2
         && request.method() == http::Method::POST
@@ -77,7 +77,7 @@ fn is_call<B>(request: &Request<B>) -> bool {
 }
 
 impl DispatchTargets {
-    /// How etcd refuses a request over HTTP/2 that it takes for gRPC.
+    /// Returns the way in which etcd would reject an invalid gRPC request on this connection.
     fn manner<B>(&self, request: &Request<B>) -> ServerFlavor {
         let info = request.extensions().get::<ConnectionInfo>();
         match self.serves == PortServices::Both && info.is_some_and(|info| info.secure) {
@@ -86,8 +86,8 @@ impl DispatchTargets {
         }
     }
 
-    /// Whether etcd would treat this non-gRPC HTTP/2 request as gRPC. Unlike etcd, we serve pages
-    /// over HTTP/2 without TLS.
+    /// Returns whether etcd would treat this non-gRPC HTTP/2 request as gRPC. Unlike etcd, Engram
+    /// also serves pages over HTTP/2 without TLS.
     fn expects_call<B>(&self, request: &Request<B>) -> bool {
         match self.manner(request) {
             _ if self.serves == PortServices::Http => false,
@@ -103,7 +103,7 @@ impl DispatchTargets {
         }
     }
 
-    /// Answers a request that is not gRPC.
+    /// Handles a request that is not gRPC.
     fn page(&self, request: Request<Body>) -> DispatchFuture {
         if request.version() == http::Version::HTTP_2 && self.expects_call(&request) {
             let refusal = grpc_go::no_call(self.manner(&request), &request);

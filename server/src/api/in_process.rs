@@ -1,4 +1,5 @@
-//! The client port's services for callers in the same process: the same answers without a socket.
+//! Exposes the client port's services to callers in the same process, with the same behavior but
+//! without a socket.
 
 use std::convert::Infallible;
 use std::future::Future;
@@ -14,7 +15,7 @@ use super::dispatch::{Dispatch, PortServices};
 use super::grpc::router::InProcessUser;
 use crate::member::Member;
 
-/// What a member serves to clients, as a service to call. A clone is one pointer.
+/// A member's client API as an in-process service. Cloning is cheap.
 ///
 /// *Cancellation*: dropping a call ends it, as a closed connection would.
 #[derive(Clone)]
@@ -23,13 +24,13 @@ pub struct ClientService {
     user: Option<InProcessUser>,
 }
 
-/// The services of a member, for callers without a name.
+/// Returns a member's client API for anonymous in-process callers.
 pub fn client_service(member: &Arc<Member>) -> ClientService {
     ClientService { dispatch: Dispatch::new(member, PortServices::Both), user: None }
 }
 
 impl ClientService {
-    /// The same services, called by this user wherever authentication asks for one.
+    /// Returns a copy of the service that authenticates its calls as the user `name`.
     #[must_use]
     pub fn of_user(&self, name: &str) -> Self {
         Self { dispatch: self.dispatch.clone(), user: Some(InProcessUser(Arc::from(name))) }

@@ -3,7 +3,7 @@
 use axum::http::{StatusCode, header};
 use axum::response::{IntoResponse as _, Response};
 
-/// An error as Go's servers send it: one line of text.
+/// Builds an error response as Go's HTTP servers do: one line of plain text.
 pub(crate) fn plain_error(code: StatusCode, text: &str) -> Response {
     let headers = [
         (header::CONTENT_TYPE, "text/plain; charset=utf-8"),

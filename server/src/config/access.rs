@@ -1,10 +1,10 @@
-//! The flags that limit who is served: `--store-access`, `--cors` and `--host-whitelist`.
-//! Must not know: HTTP, sockets.
+//! Parses the flags that restrict which clients are served: `--store-access`, `--cors` and
+//! `--host-whitelist`. Must not know: HTTP, sockets.
 
 use super::values::Values;
 use super::{ConfigError, Endpoint};
 
-/// Compat: an origin must have the form of a URL with a port.
+/// Returns the allowed CORS origins. Compat: an origin must be a URL with a port.
 pub(super) fn origins(values: &Values<'_>) -> Result<Vec<String>, ConfigError> {
     let text = values.text("cors");
     if !matches!(text, "" | "*") {
@@ -13,8 +13,8 @@ pub(super) fn origins(values: &Values<'_>) -> Result<Vec<String>, ConfigError> {
     Ok(allowed(values, "cors"))
 }
 
-/// Returns the entries of one of the two flags. etcd's default `*` does not apply when foreign
-/// requests are rejected.
+/// Returns the entries of `--cors` or `--host-whitelist`. etcd's default `*` does not apply if
+/// `--reject-foreign-requests` is set.
 pub(super) fn allowed(values: &Values<'_>, flag: &str) -> Vec<String> {
     let has_no_default = values.switch("reject-foreign-requests") && values.0.get(flag).is_none();
     if has_no_default { Vec::new() } else { values.list(flag) }

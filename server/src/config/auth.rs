@@ -5,9 +5,9 @@ use std::time::Duration;
 use super::values::Values;
 use super::{AuthTokenOptions, ConfigError};
 
-/// *Source*: etcd.
+/// The default lifetime of a JWT. *Source*: etcd.
 const AUTH_TOKEN_TTL_S_DEFAULT: u64 = 300;
-/// *Source*: etcd: bcrypt's bounds, and what it falls back to.
+/// The valid range of bcrypt costs. Other values fall back to the default. *Source*: etcd.
 const BCRYPT_COSTS: std::ops::RangeInclusive<u64> = 4..=31;
 const BCRYPT_COST_DEFAULT: u32 = 10;
 

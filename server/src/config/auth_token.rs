@@ -1,6 +1,7 @@
-//! `--auth-token`: which tokens, and what JWTs are signed with. Pure: the files are read later.
+//! Parses `--auth-token`, which selects the token type and the JWT signing options. The key files
+//! are read later.
 //!
-//! Compat: etcd's words for what it refuses.
+//! Compat: the error messages are etcd's.
 
 use std::path::PathBuf;
 use std::time::Duration;
@@ -8,57 +9,57 @@ use std::time::Duration;
 use credentials::token_keys::Method;
 use go_text::duration;
 
-/// *Source*: etcd.
+/// The default lifetime of a JWT. *Source*: etcd.
 const JWT_TTL_DEFAULT: Duration = Duration::from_secs(300);
 
-/// Why `--auth-token` is refused.
+/// The reason why `--auth-token` is invalid.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum AuthTokenError {
     /// The option list is malformed or has an unknown name.
     #[error("auth: invalid auth options")]
     Options,
-    /// A signing method that Go's library knows and we do not.
+    /// The signing method is known to Go's JWT library but is not supported by Engram.
     #[error("unsupported signing method: {0}")]
     Method(String),
-    /// The method needs a key and none was named.
+    /// The signing method requires a key, but none was given.
     #[error("auth: missing key data")]
     MissingKey,
-    /// The two keys belong to different pairs.
+    /// The public and private keys belong to different key pairs.
     #[error("auth: public and private keys don't match")]
     KeyMismatch,
-    /// A key's file holds something else.
+    /// A key file does not contain a valid key of the expected type.
     #[error("{0}")]
     Key(&'static str),
 }
 
-/// What `--auth-token` says.
+/// The parsed value of `--auth-token`.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum AuthTokenOptions {
-    /// `simple`
+    /// Simple tokens, selected by `simple`.
     Simple,
-    /// `jwt,…`
+    /// JWTs, selected by `jwt` followed by its options.
     Jwt(JwtOptions),
-    /// Nothing.
+    /// No tokens, selected by an empty value.
     None,
 }
 
-/// The options behind `jwt`.
+/// The JWT options of `--auth-token`.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct JwtOptions {
-    /// What tokens are signed with; no other method is accepted from a client.
+    /// The signing method. Tokens signed with any other method are rejected.
     pub(crate) method: Method,
     /// The file of the public key.
     pub(crate) public_key: Option<PathBuf>,
-    /// The file of the private key; the secret itself for `HS…`.
+    /// The private key file. For the HMAC methods (`HS…`), the file holds the shared secret.
     pub(crate) private_key: Option<PathBuf>,
-    /// How long a token lives.
+    /// The lifetime of a token.
     pub(crate) ttl: Duration,
 }
 
 impl AuthTokenOptions {
-    /// Reads the flag's value; unknown JWT options become warnings.
+    /// Parses the flag's value. Unknown JWT options produce warnings.
     ///
-    /// *Errors*: etcd's words.
+    /// *Errors*: the value is invalid; the messages are etcd's.
     pub fn read(text: &str, warnings: &mut Vec<String>) -> Result<Self, AuthTokenError> {
         let mut parts = text.split(',');
         let kind = parts.next().unwrap_or_default();
@@ -98,7 +99,7 @@ impl JwtOptions {
         }
         let method = method.ok_or(AuthTokenError::Options)?;
         let method = match method {
-            // Go's library knows it; it means unsigned.
+            // Go's JWT library knows the method `none`, which means unsigned.
             "none" => return Err(AuthTokenError::Method("*jwt.signingMethodNone".to_owned())),
             name => Method::from_name(name).ok_or(AuthTokenError::Options)?,
         };

@@ -1,7 +1,7 @@
-//! Finds control characters in values. They usually come from an environment file with Windows line
-//! endings, and no terminal shows them.
+//! Detects control characters in flag values. They usually come from an environment file with
+//! Windows line endings, and are invisible in a terminal.
 //!
-//! Invariant: a member that already has data keeps starting, whatever its name is.
+//! Invariant: a member that already has data still starts, whatever its name is.
 
 use super::{ConfigError, FlagValues};
 

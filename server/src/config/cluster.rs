@@ -1,38 +1,38 @@
-//! `--initial-cluster`: who founds the cluster.
-//! Must not know: whether it can be founded.
+//! Parses `--initial-cluster`, the list of members that bootstrap the cluster. Must not know:
+//! whether the bootstrap can succeed.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::values::Values;
 use super::{ConfigError, Endpoint, discovery};
 
-/// Whether a member founds a cluster or joins one.
+/// Whether a member bootstraps a new cluster or joins an existing one.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum ClusterState {
-    /// `new`
+    /// The member bootstraps a new cluster.
     New,
-    /// `existing`
+    /// The member joins an existing cluster.
     Existing,
 }
 
-/// One founding member: its name and its peer URLs, sorted.
+/// An initial member: its name and its sorted peer URLs.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ClusterMember {
     /// The member's `--name`.
     pub name: String,
-    /// Its peer URLs, sorted by text; never empty.
+    /// The member's peer URLs, sorted as strings. Never empty.
     pub peer_urls: Vec<Endpoint>,
 }
 
-/// The founding members, sorted by name.
+/// The initial members of a cluster, sorted by name.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct InitialCluster {
-    /// Sorted by name, names unique.
+    /// The members, sorted by name. Names are unique.
     pub members: Vec<ClusterMember>,
 }
 
 impl InitialCluster {
-    /// Reads `name=url,name=url…`; a name given twice collects its URLs, as in etcd.
+    /// Parses `name=url,name=url…`. As in etcd, a repeated name adds URLs to the same member.
     pub fn read(given: &str) -> Result<Self, ConfigError> {
         let mut by_name: BTreeMap<String, Vec<Endpoint>> = BTreeMap::new();
         for part in given.split(',').map(str::trim).filter(|part| !part.is_empty()) {
@@ -44,7 +44,8 @@ impl InitialCluster {
                 )));
             }
             let url = Endpoint::read(url).map_err(|error| {
-                // Compat: etcd's words and its code 1, though a flag's URLs end with 2.
+                // Compat: use etcd's message and exit code 1, although an invalid URL in other
+                // flags exits with code 2.
                 let why = error.text;
                 ConfigError::unusable(format!("error setting up initial cluster: {why}"))
             })?;
@@ -65,14 +66,14 @@ impl InitialCluster {
         Ok(InitialCluster { members })
     }
 
-    /// A cluster of one member, as its advertised URLs say.
+    /// Returns a single-member cluster with the given name and advertised peer URLs.
     pub fn alone(name: &str, peer_urls: &[Endpoint]) -> Self {
         InitialCluster {
             members: vec![ClusterMember { name: name.to_owned(), peer_urls: peer_urls.to_vec() }],
         }
     }
 
-    /// Whether one URL is given for two members, or twice.
+    /// Returns whether any peer URL occurs more than once.
     pub(crate) fn has_url_twice(&self) -> bool {
         let mut seen = BTreeSet::new();
         self.members.iter().flat_map(|m| &m.peer_urls).any(|url| !seen.insert(&url.text))
@@ -106,7 +107,7 @@ pub(super) fn initial_cluster(
     }
 }
 
-/// Compat: the token of a discovery is that of the cluster.
+/// Returns the initial cluster token. Compat: a discovery token replaces it.
 pub(super) fn cluster_token(values: &Values<'_>) -> String {
     let discovery = Some(values.text("discovery-token")).filter(|token| !token.is_empty());
     discovery.unwrap_or(values.text("initial-cluster-token")).to_owned()

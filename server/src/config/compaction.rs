@@ -7,22 +7,22 @@ use go_text::duration;
 use super::ConfigError;
 use super::values::Values;
 
-/// How old history is dropped without a client asking for it.
+/// The policy for automatic compaction of the revision history.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum AutoCompaction {
-    /// Never.
+    /// Automatic compaction is disabled.
     Off,
-    /// Keep what is younger than this.
+    /// Keeps the history of this recent period.
     Periodic(Duration),
     /// Keep this many revisions.
     Revisions(i64),
 }
 
-/// Go's durations end there, in seconds.
+/// The maximum value of a Go duration, in seconds.
 const GO_SECONDS_MAX: u64 = i64::MAX as u64 / 1_000_000_000;
 
-/// *Source*: etcd `parseCompactionRetention`: a number counts revisions or hours, all else is a
-/// duration.
+/// Parses the auto-compaction flags. *Source*: etcd's `parseCompactionRetention`: a plain number
+/// means revisions or hours, and anything else is a duration.
 pub(super) fn auto_compaction(
     values: &Values<'_>,
     warnings: &mut Vec<String>,
@@ -51,7 +51,8 @@ pub(super) fn auto_compaction(
         _ => match period? {
             Duration::ZERO => Ok(AutoCompaction::Off),
             period if by_revision => {
-                // Compat: a duration counts as its nanoseconds. Unintended, but etcd accepts it.
+                // Compat: in revision mode, a duration is read as its number of nanoseconds. This
+                // is unintended, but etcd accepts it.
                 warnings.push(format!(
                     "--auto-compaction-retention={retention} is not a number of revisions; \
                      read as one, it is so large that nothing is compacted"

@@ -5,11 +5,11 @@ use super::ConfigError;
 /// Which clients are served `/console/`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum ConsoleReach {
-    /// No client.
+    /// The console is disabled.
     Off,
-    /// Clients on this machine that also call it by a loopback name.
+    /// The console is served only to clients on this machine that also use a loopback host name.
     Loopback,
-    /// Every client of the port.
+    /// The console is served to every client that can reach the port.
     Everywhere,
 }
 

@@ -1,5 +1,5 @@
-//! `--discovery-*`: where founding members find each other, with etcd's checks and texts.
-//! Must not know: gRPC, files' contents.
+//! Parses the `--discovery-*` flags, with etcd's checks and messages. Discovery lets the initial
+//! members find each other. Must not know: gRPC, file contents.
 
 use std::path::PathBuf;
 use std::time::Duration;
@@ -7,34 +7,36 @@ use std::time::Duration;
 use super::ConfigError;
 use super::values::Values;
 
-/// A store through which the founding members of a cluster find each other.
+/// The settings of the discovery service, a store through which the initial members of a cluster
+/// find each other.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct DiscoverySettings {
-    /// Names the cluster among others of that store.
+    /// The token that identifies this cluster in the discovery service.
     pub token: String,
-    /// The store's endpoints, sorted, each once.
+    /// The endpoints of the discovery service, sorted and deduplicated.
     pub endpoints: Vec<String>,
     /// How long connecting to an endpoint may take.
     pub dial_timeout: Duration,
     /// How long a request may take.
     pub request_timeout: Duration,
-    /// How often the store is pinged while members are waited for.
+    /// The interval between keepalive pings to the discovery service while waiting for other
+    /// members.
     pub keepalive_time: Duration,
-    /// How long the answer to such a ping may take.
+    /// The timeout for a response to a keepalive ping.
     pub keepalive_timeout: Duration,
-    /// Endpoints without a scheme are spoken to in the clear, unless files for TLS are given.
+    /// Whether endpoints without a scheme use plaintext, unless TLS files are given.
     pub insecure_transport: bool,
     /// Skips verification of the server's certificate.
     pub insecure_skip_verify: bool,
-    /// Our certificate, PEM, and its key.
+    /// The PEM files of the client certificate and its key.
     pub certificate: Option<(PathBuf, PathBuf)>,
-    /// The CAs of the store, PEM.
+    /// The PEM file of the CAs that are trusted for the discovery service.
     pub trusted_ca: Option<PathBuf>,
-    /// Name and password, where the store wants them.
+    /// The user name and password, if the discovery service requires authentication.
     pub user: Option<(String, Secret)>,
 }
 
-/// A text that is not shown.
+/// A string that is redacted in debug output.
 #[derive(Clone, PartialEq, Eq)]
 pub struct Secret(pub String);
 
@@ -44,24 +46,25 @@ impl std::fmt::Debug for Secret {
     }
 }
 
-/// A domain whose SRV records name the founding members.
+/// A DNS domain whose SRV records list the initial members.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct DiscoveryDomain {
-    /// The domain.
+    /// The DNS domain name.
     pub name: String,
-    /// Distinguishes this cluster from others in the domain; empty if it is the only one.
+    /// The suffix that distinguishes this cluster from others in the domain. Empty if it is the
+    /// only cluster.
     pub service_name: String,
 }
 
 impl DiscoveryDomain {
-    /// None when no domain is given.
+    /// Reads the DNS discovery flags. Returns `None` if no domain is given.
     pub(super) fn read(values: &Values<'_>) -> Option<Self> {
         let name = values.text("discovery-srv").to_owned();
         let service_name = values.text("discovery-srv-name").to_owned();
         (!name.is_empty()).then_some(DiscoveryDomain { name, service_name })
     }
 
-    /// The name of a service that is this cluster's.
+    /// Returns the SRV service name with this cluster's suffix appended.
     pub(crate) fn service(&self, service: &str) -> String {
         match self.service_name.as_str() {
             "" => service.to_owned(),
@@ -70,8 +73,8 @@ impl DiscoveryDomain {
     }
 }
 
-/// Why discovery cannot run when `--initial-cluster` is empty. Compat: a service name without
-/// its domain names no member, also not this one.
+/// Returns the bootstrap error, if any, when `--initial-cluster` is empty. Compat:
+/// `--discovery-srv-name` without a domain yields no members, not even this one.
 pub(super) fn founding_error(values: &Values<'_>, name: &str) -> Option<ConfigError> {
     let found_by = ["discovery-srv", "discovery-endpoints"];
     let is_lost = !values.text("discovery-srv-name").is_empty()
@@ -83,7 +86,7 @@ pub(super) fn founding_error(values: &Values<'_>, name: &str) -> Option<ConfigEr
     })
 }
 
-/// None when there are no endpoints.
+/// Reads the v3 discovery flags. Returns `None` if no endpoints are given.
 pub(super) fn read(values: &Values<'_>) -> Result<Option<DiscoverySettings>, ConfigError> {
     let token = values.text("discovery-token").to_owned();
     let given = values.text("discovery-endpoints");

@@ -1,9 +1,9 @@
-//! `--config-file`: etcd's YAML into the values that flags would have given.
+//! Converts etcd's YAML `--config-file` to the equivalent flag values.
 //!
-//! Compat: keys are the flags' names, except the sections and names below; a key that is unknown
-//! changes nothing (etcd: in silence; here: a warning). Durations are numbers of nanoseconds, as in
-//! etcd, or texts like `10m`. With a file, flags and variables do not count.
-//! Must not know: where the text came from.
+//! Compat: keys are flag names, except for the sections and names below; an unknown key has no
+//! effect (etcd ignores it silently, Engram logs a warning). Durations are numbers of nanoseconds,
+//! as in etcd, or strings like `10m`. With a configuration file, flags and environment variables
+//! are ignored. Must not know: where the text came from.
 
 use std::borrow::Cow;
 
@@ -13,10 +13,10 @@ use super::parse::{ValueSource, checked};
 use super::text::nearest;
 use super::{ConfigError, FLAGS, Flag, FlagKind, FlagValues};
 
-/// Largest file, in bytes.
+/// The maximum size of a configuration file, in bytes.
 pub const FILE_BYTES_MAX: u64 = 1024 * 1024;
 
-/// Sections by their path, and what their keys are called as flags.
+/// The nested sections of the file by path, each with the flag name for each of its keys.
 const SECTIONS: [(&str, &[(&str, &str)]); 7] = [
     (
         "client-transport-security",
@@ -79,8 +79,8 @@ const SECTIONS: [(&str, &[(&str, &str)]); 7] = [
     ),
 ];
 
-/// Keys of etcd's own sample that stand for nothing since its version 3.6; files made from it have
-/// them. They are skipped.
+/// Keys from etcd's sample configuration that have had no effect since etcd 3.6. Files based on the
+/// sample still contain them, so they are skipped.
 const LEFT_OVER: [&str; 9] = [
     "discovery",
     "discovery-fallback",
@@ -93,7 +93,8 @@ const LEFT_OVER: [&str; 9] = [
     "proxy-read-timeout",
 ];
 
-/// Flags that are no keys of the file: their section's keys are, or nothing is.
+/// Returns whether a flag is a top-level key of the file. Other flags are set inside a section, or
+/// cannot be set in the file.
 fn is_key(flag: &Flag) -> bool {
     let sectioned = SECTIONS.iter().flat_map(|(_, keys)| *keys);
     flag.name != "config-file"
@@ -101,7 +102,7 @@ fn is_key(flag: &Flag) -> bool {
         && !sectioned.into_iter().any(|(_, name)| *name == flag.name)
 }
 
-/// Reads the file. *Errors*: no YAML, a value of the wrong type.
+/// Parses the configuration file. *Errors*: invalid YAML, or a value of the wrong type.
 pub(super) fn read(bytes: &[u8]) -> Result<FlagValues, ConfigError> {
     let mut given = FlagValues::default();
     let root = match parsed(&decoded(bytes)?, &mut given)? {
@@ -119,15 +120,16 @@ pub(super) fn read(bytes: &[u8]) -> Result<FlagValues, ConfigError> {
     Ok(given)
 }
 
-/// Compat: numbers that begin with a zero are octal. Of a key given twice the last counts, and of
-/// several documents the first.
+/// Parses the YAML text. Compat: numbers with a leading zero are octal, the last of duplicate keys
+/// wins, and only the first document is used.
 fn parsed(text: &str, given: &mut FlagValues) -> Result<Value, ConfigError> {
     use serde_saphyr::options::DuplicateKeyPolicy::{Error, LastWins};
     let read = |duplicate_keys| -> Result<Value, serde_saphyr::Error> {
         let options = serde_saphyr::options! {
             duplicate_keys: duplicate_keys,
             legacy_octal_numbers: true,
-            // A member may be called `n` or `on`; switches know those words too.
+            // Keep `n` or `on` as strings, because they may be member names. Boolean flags convert
+            // these words separately.
             strict_booleans: true,
             with_snippet: false,
         };
@@ -151,8 +153,8 @@ fn parsed(text: &str, given: &mut FlagValues) -> Result<Value, ConfigError> {
     Ok(root)
 }
 
-/// The text of a file. Compat: with a mark at its begin it may be UTF-16, as editors of Windows
-/// write it.
+/// Decodes the file to text. Compat: a file with a byte order mark may be UTF-16, as Windows
+/// editors write it.
 fn decoded(bytes: &[u8]) -> Result<Cow<'_, str>, ConfigError> {
     let wide = |rest: &[u8], unit: fn([u8; 2]) -> u16| {
         let (units, left) = rest.as_chunks::<2>();
@@ -232,7 +234,7 @@ fn set(
     let Some(text) = as_text(flag.kind, value).map_err(|wanted| wrong_type(key, wanted))? else {
         return Ok(());
     };
-    // Compat: an empty text in the file leaves the default.
+    // Compat: an empty string in the file keeps the default value.
     if text.is_empty() && flag.kind != FlagKind::Text {
         return Ok(());
     }
@@ -242,7 +244,8 @@ fn set(
     Ok(())
 }
 
-/// A value as a flag would have it. *Shape*: none for null. *Errors*: what it should have been.
+/// Converts a YAML value to the equivalent flag text. *Shape*: `None` for null. *Errors*: a
+/// description of the expected type.
 fn as_text(kind: FlagKind, value: Value) -> Result<Option<String>, &'static str> {
     let text = match (kind, value) {
         (_, Value::Null) => return Ok(None),
@@ -270,7 +273,7 @@ fn as_text(kind: FlagKind, value: Value) -> Result<Option<String>, &'static str>
     Ok(Some(text))
 }
 
-/// The words that YAML 1.1 has for a boolean, as etcd reads them.
+/// Parses a YAML 1.1 boolean word, as etcd does.
 fn switch(word: &str) -> Option<bool> {
     match word.to_ascii_lowercase().as_str() {
         "true" | "yes" | "y" | "on" => Some(true),
@@ -279,7 +282,8 @@ fn switch(word: &str) -> Option<bool> {
     }
 }
 
-/// A whole number in decimals, also one that was written as `8.589934592e+09`, as Helm does.
+/// Formats a whole number in decimal, even if it was written as a float such as `8.589934592e+09`,
+/// as Helm does.
 fn whole(number: &Number) -> Option<String> {
     match number.as_f64() {
         Some(float) if number.is_f64() => (float.fract() == 0.0).then(|| format!("{float:.0}")),

@@ -1,14 +1,14 @@
-//! The table of all flags, etcd 3.7's and our own, and how Engram treats each.
+//! The table of all flags, both etcd 3.7's and Engram's own, and how Engram treats each.
 //!
-//! Invariant: one row per flag, names unique; the page `docs/compatibility/flags.md` is generated
-//! from this table and a test compares them. Must not know: how a value is used.
+//! Invariant: there is one row per flag and names are unique; `docs/compatibility/flags.md` is
+//! generated from this table, and a test compares them. Must not know: how a value is used.
 
-/// How a flag's value is read.
+/// The type of a flag's value.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum FlagKind {
-    /// Any text.
+    /// An arbitrary string.
     Text,
-    /// `true`/`false`; the flag alone means true.
+    /// A boolean. The flag without a value means true.
     Bool,
     /// An unsigned 64-bit number.
     Unsigned,
@@ -18,45 +18,45 @@ pub enum FlagKind {
     Duration,
     /// A comma separated list of URLs.
     Urls,
-    /// `name=bool,…`: feature gates.
+    /// A list of feature gates in the form `name=bool,…`.
     Gates,
-    /// Any text or none; the flag alone is enough.
+    /// An arbitrary, optional value. The flag may be given without one.
     Anything,
 }
 
-/// What Engram does with a flag.
+/// How Engram treats a flag.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Treatment {
-    /// It works; the text says what it does.
+    /// The flag is supported. The string is its help text.
     Honoured(&'static str),
-    /// It is accepted and has no effect; one warning with this reason is logged when it is given
-    /// with another value than its default.
+    /// The flag is accepted but has no effect. A non-default value logs one warning with this
+    /// reason.
     Ignored(&'static str),
-    /// Of how a cluster is founded: any value but the default stops the first start, with this
-    /// reason. Where a member lives already it has no effect, as in etcd.
+    /// The flag is an unsupported bootstrap option. A non-default value fails the member's first
+    /// start with this reason. As in etcd, it has no effect on an existing member.
     Refused(&'static str),
 }
 
-/// One flag of etcd.
+/// The definition of one command-line flag.
 #[derive(Debug, Clone, Copy)]
 pub struct Flag {
-    /// Without dashes, for instance `data-dir`.
+    /// The flag's name without leading dashes, for example `data-dir`.
     pub name: &'static str,
-    /// How its value is read.
+    /// The type of the flag's value.
     pub kind: FlagKind,
-    /// etcd's default, as text; empty when there is none.
+    /// etcd's default value as a string, or empty if there is none.
     pub default: &'static str,
-    /// What Engram does with it.
+    /// How Engram treats the flag.
     pub treatment: Treatment,
 }
 
 impl Flag {
-    /// The row of a name without dashes.
+    /// Looks up a flag by its name without leading dashes.
     pub fn find(name: &str) -> Option<&'static Flag> {
         FLAGS.iter().find(|flag| flag.name == name)
     }
 
-    /// The environment variable of the flag, for instance `ETCD_DATA_DIR`.
+    /// Returns the flag's environment variable, for example `ETCD_DATA_DIR`.
     pub fn variable(&self) -> String {
         format!("ETCD_{}", self.name.to_ascii_uppercase().replace('-', "_"))
     }
@@ -89,7 +89,8 @@ const fn refused(
     Flag { name, kind, default, treatment: Treatment::Refused(why) }
 }
 
-/// Compat: etcd takes these as switches, with any value.
+/// Defines an obsolete flag that is ignored. Compat: etcd accepts these flags with any value or
+/// none.
 const fn long_gone(name: &'static str) -> Flag {
     Flag { name, kind: FlagKind::Anything, default: "", treatment: Treatment::Ignored(LONG_GONE) }
 }
@@ -105,7 +106,7 @@ const DIGESTS: &str = "members compare their state digest all the time";
 const OWN_STEPS: &str = "compaction works in bounded steps of its own";
 const LONG_GONE: &str = "an old flag that etcd ignores as well";
 
-/// Every flag of etcd 3.7, and our own.
+/// Every flag of etcd 3.7, plus Engram's own flags.
 #[rustfmt::skip]
 pub const FLAGS: &[Flag] = &[
     works("name", Text, "default", "Human-readable name of this member."),

@@ -1,31 +1,32 @@
-//! `--feature-gates`: the names of etcd 3.7, and what each means here.
+//! Parses `--feature-gates`: the gates of etcd 3.7 and their effect in Engram.
 //!
-//! Compat: the texts of etcd's feature gates. Must not know: who asks whether a gate is on.
+//! Compat: the error messages are etcd's. Must not know: which code checks a gate.
 
 use std::collections::BTreeMap;
 
 use super::ConfigError;
 use super::text::go_bool;
 
-/// All gates, and what they are here.
+/// The effective state of all feature gates.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct FeatureGates {
-    /// Name, stage, and whether what it switches is on.
+    /// The name and stage of each gate, and whether its feature is enabled.
     states: Vec<(&'static str, &'static str, bool)>,
 }
 
 impl FeatureGates {
-    /// Whether gRPC's health service says during a defragmentation that the member does not serve.
+    /// Returns whether the gRPC health service reports `NOT_SERVING` during a defragmentation.
     pub fn stops_grpc_on_defrag(&self) -> bool {
         self.is_on(STOP_GRPC)
     }
 
-    /// Whether peers are dialled from the address that this member advertises to them.
+    /// Returns whether peer connections use this member's advertised peer address as their source
+    /// address.
     pub fn dials_from_advertised(&self) -> bool {
         self.is_on(SET_LOCAL_ADDRESS)
     }
 
-    /// Name, stage and state of each, by name.
+    /// Returns the name, stage and state of each gate, sorted by name.
     pub(crate) fn states(&self) -> &[(&'static str, &'static str, bool)] {
         &self.states
     }
@@ -35,14 +36,14 @@ impl FeatureGates {
     }
 }
 
-/// What a gate does here.
+/// The effect of a feature gate in Engram.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum GateSupport {
-    /// It switches the same as in etcd.
+    /// The gate toggles the same feature as in etcd.
     Switched,
-    /// What it switches on is always on.
+    /// The gate's feature is always enabled.
     Always,
-    /// There is nothing that it could switch; the text says why.
+    /// The gate has no effect, for the given reason.
     Nothing(&'static str),
 }
 
@@ -54,7 +55,7 @@ struct Gate {
 }
 
 const fn gate(name: &'static str, default: bool, here: GateSupport) -> Gate {
-    // The gates of 3.7 that are on by default are its beta ones.
+    // In etcd 3.7, the gates that are on by default are exactly the beta gates.
     Gate { name, default, alpha: !default, here }
 }
 
@@ -73,12 +74,12 @@ const GATES: [Gate; 9] = [
     gate("TxnModeWriteWithSharedBuffer", true, GateSupport::Nothing("there is no bbolt file")),
 ];
 
-/// The names for the help and the page of flags.
+/// Returns all gate names, for the help text and the flags page.
 pub(super) fn names() -> impl Iterator<Item = &'static str> {
     ["AllAlpha", "AllBeta"].into_iter().chain(GATES.iter().map(|gate| gate.name))
 }
 
-/// Parses `name=bool,…`. *Errors*: etcd's, for an invalid name or value.
+/// Validates `name=bool,…`. *Errors*: etcd's messages for an invalid name or value.
 pub(super) fn check(given: &str) -> Result<(), ConfigError> {
     read(given).map(drop)
 }
@@ -104,7 +105,8 @@ fn read(given: &str) -> Result<BTreeMap<&'static str, bool>, ConfigError> {
     Ok(chosen)
 }
 
-/// Checks what the gates mean together, and says which of them change nothing.
+/// Resolves the state of all gates, checks the dependencies between them, and warns about settings
+/// that have no effect.
 pub(super) fn resolve(
     given: &str,
     warnings: &mut Vec<String>,

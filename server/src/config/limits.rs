@@ -5,7 +5,7 @@
 use super::ConfigError;
 use super::values::Values;
 
-/// Larger values have the same effect as this one, which every semaphore and sum can hold.
+/// The cap for all limits. It is effectively unlimited, yet fits in every semaphore and sum.
 const UNLIMITED: usize = usize::MAX >> 4;
 
 /// The values of the flags that set limits.

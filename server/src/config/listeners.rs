@@ -1,11 +1,11 @@
-//! The listeners' URLs and those that others dial, with etcd's checks and texts.
-//! Must not know: sockets.
+//! Parses the listen URLs and the advertised URLs, with etcd's checks and messages. Must not know:
+//! sockets.
 
 use super::tls::{self, TlsSettings};
 use super::values::Values;
 use super::{ConfigError, Endpoint, InitialCluster, Machine};
 
-/// All URLs of one member, checked.
+/// The validated listen and advertise URLs of a member.
 pub(super) struct Urls {
     pub(super) listen_client: Vec<Endpoint>,
     pub(super) listen_client_http: Vec<Endpoint>,
@@ -23,7 +23,7 @@ enum ListenerSide {
 }
 
 impl ListenerSide {
-    /// The listen flag and the advertise flag.
+    /// Returns the names of the listen flag and the advertise flag.
     fn flags(self) -> (&'static str, &'static str) {
         match self {
             ListenerSide::Clients => ("listen-client-urls", "advertise-client-urls"),
@@ -95,7 +95,8 @@ impl Urls {
     }
 }
 
-/// Compat: an address serves gRPC and HTTP, or HTTP alone.
+/// Rejects an address that is in both `--listen-client-urls` and `--listen-client-http-urls`.
+/// Compat: etcd does the same.
 fn check_shared(both: &[Endpoint], http: &[Endpoint]) -> Result<(), ConfigError> {
     let shared = |url: &&Endpoint| both.iter().any(|other| other.authority() == url.authority());
     match http.iter().find(shared) {
@@ -111,11 +112,11 @@ fn joined(urls: &[Endpoint]) -> String {
     urls.iter().map(|url| url.text.as_str()).collect::<Vec<_>>().join(",")
 }
 
-/// The advertised URLs of a listener when its advertise flag is missing.
+/// Returns the advertised URLs of a listener, deriving them if the advertise flag is not set.
 ///
-/// *Errors*: etcd's, for clients of a listener that stands for all addresses.
-/// *Source*: etcd takes the address of the default route for `0.0.0.0`, and `localhost` for every
-/// other listener. Here the listener's own URL is taken where others can dial it.
+/// *Errors*: etcd's error if a client listener uses a wildcard address without an advertise flag.
+/// *Source*: etcd uses the address of the default route for `0.0.0.0`, and `localhost` for every
+/// other listener. Engram uses the listener's own URL if it is not a wildcard.
 fn advertised(
     values: &Values<'_>,
     machine: &dyn Machine,
@@ -136,7 +137,7 @@ fn advertised(
         warnings.push(format!("--{advertise_flag} is not given; taken as {}", joined(listen)));
         return Ok(listen.to_vec());
     }
-    // Compat: with a configuration file etcd does not miss the flag.
+    // Compat: etcd does not require the advertise flag when a configuration file is used.
     if side == ListenerSide::Clients && !values.0.is_from_file(listen_flag) {
         return Err(ConfigError::unusable(format!(
             "--{advertise_flag} is required when --{listen_flag} is set explicitly"
@@ -156,7 +157,7 @@ fn advertised(
     Ok(urls)
 }
 
-/// The URLs by which `--initial-cluster` names this member: the others know it by them.
+/// Returns this member's URLs from `--initial-cluster`, which are the URLs that its peers use.
 fn founding_urls(values: &Values<'_>) -> Option<Vec<Endpoint>> {
     let cluster = InitialCluster::read(values.text("initial-cluster")).ok()?;
     let own = cluster.members.into_iter().find(|member| member.name == values.text("name"));

@@ -1,19 +1,20 @@
-//! `--log-*`: outputs, level, format and rotation, with etcd's checks and texts.
-//! Must not know: files.
+//! Parses the `--log-*` flags (outputs, level, format and rotation), with etcd's checks and
+//! messages. Must not know: files.
 
 use super::ConfigError;
 use super::values::Values;
 
-/// `--log-format`.
+/// The log format selected by `--log-format`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum LogFormat {
     /// One JSON object per line.
     Json,
-    /// For people.
+    /// Human-readable text.
     Console,
 }
 
-/// `--enable-log-rotation`: when a log file is put aside, and how many are kept.
+/// The settings for `--enable-log-rotation`: when the log file is rotated, and how many old files
+/// are kept.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct LogRotation {
     /// The size at which the file is rotated, in bytes.
@@ -22,13 +23,13 @@ pub struct LogRotation {
     pub age_days_max: u64,
     /// How many rotated files are kept; 0 keeps all.
     pub files_max: usize,
-    /// Name them by the local time, not by UTC.
+    /// Whether rotated files are named with local time instead of UTC.
     pub local_time: bool,
-    /// Compress them.
+    /// Whether rotated files are compressed.
     pub compress: bool,
 }
 
-/// Where the log goes. *Errors*: `default` beside another output.
+/// Returns the log outputs. *Errors*: `default` is combined with another output.
 pub(super) fn outputs(values: &Values<'_>) -> Result<Vec<String>, ConfigError> {
     let mut outputs = values.list("log-outputs");
     if outputs.is_empty() {
@@ -37,7 +38,7 @@ pub(super) fn outputs(values: &Values<'_>) -> Result<Vec<String>, ConfigError> {
     if outputs.len() > 1 && outputs.iter().any(|output| output == "default") {
         return Err(ConfigError::unusable("multi logoutput for \"default\" is not supported yet"));
     }
-    // Compat: naming it once is enough to silence all.
+    // Compat: `/dev/null` anywhere in the list disables all other outputs.
     if outputs.iter().any(|output| output == "/dev/null") {
         outputs = vec!["/dev/null".to_owned()];
     }
@@ -45,7 +46,7 @@ pub(super) fn outputs(values: &Values<'_>) -> Result<Vec<String>, ConfigError> {
     Ok(outputs)
 }
 
-/// Compat: there is one logger since 3.5.
+/// Validates `--logger`. Compat: `zap` has been the only logger since etcd 3.5.
 pub(super) fn check_logger(text: &str) -> Result<(), ConfigError> {
     match text {
         "zap" => Ok(()),
@@ -93,7 +94,7 @@ pub(super) fn rotation(values: &Values<'_>) -> Result<Option<LogRotation>, Confi
 }
 
 const BYTES_PER_MIB: u64 = 1024 * 1024;
-/// *Source*: etcd's default, in MiB.
+/// The default log file size for rotation, in MiB. *Source*: etcd.
 const ROTATION_MIB_DEFAULT: u64 = 100;
 
 fn read_rotation(text: &str) -> Result<LogRotation, ConfigError> {
@@ -104,7 +105,7 @@ fn read_rotation(text: &str) -> Result<LogRotation, ConfigError> {
         serde_json::from_str(text).map_err(|error| improper(error.to_string()))?;
     let invalid = |key: &str| ConfigError::unusable(format!("invalid log rotation config: {key}"));
     let keys = read.as_object().ok_or_else(|| invalid("it must be an object"))?;
-    // Compat: Go does not mind the case of a key.
+    // Compat: Go matches JSON keys case-insensitively.
     let value = |name: &str| {
         let found = keys.iter().find(|(key, _)| key.eq_ignore_ascii_case(name));
         found.map(|(_, value)| value).filter(|value| !value.is_null())

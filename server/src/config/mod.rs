@@ -1,9 +1,9 @@
-//! A member's configuration: etcd's flags, parsed into one checked value.
+//! A member's configuration: etcd's flags, parsed into one validated value.
 //!
-//! The flow is one way: `parse` turns arguments and environment into `FlagValues` values (which
-//! flag was given, where), `resolve` turns those into a `ServerConfig` or a `ConfigError`.
-//! Everything here is a pure function of its inputs: the process environment and the arguments are
-//! read by the binary. Must not know: sockets, files, the rooms below.
+//! `parse` turns the arguments and environment into `FlagValues` (which flags were set, and where),
+//! and `resolve` turns those into a `ServerConfig` or a `ConfigError`. Everything here is a pure
+//! function of its inputs; the binary reads the process environment and the arguments. Must not
+//! know: sockets, files, the lower-level crates.
 
 mod access;
 mod auth;
@@ -51,14 +51,14 @@ pub use urls::{Endpoint, Scheme};
 use std::collections::BTreeMap;
 use std::net::IpAddr;
 
-/// Why a configuration was refused. The text is for the operator and names the flag.
+/// The reason why a configuration was rejected. The message is for the operator and names the flag.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("{text}")]
 pub struct ConfigError {
-    /// For the operator.
+    /// The error message for the operator.
     pub text: String,
-    /// The words could be read, but what they say cannot be done. etcd ends with code 1 then, and
-    /// with code 2 when it cannot read them.
+    /// Whether the flags were parsed successfully but cannot be used. etcd exits with code 1 in
+    /// that case, and with code 2 for a parse error.
     pub unusable: bool,
 }
 
@@ -67,23 +67,24 @@ impl ConfigError {
         ConfigError { text: text.into(), unusable: false }
     }
 
-    /// Of a value that could be read.
+    /// Creates an error for a value that was parsed successfully but cannot be used.
     pub(crate) fn unusable(text: impl Into<String>) -> Self {
         ConfigError { text: text.into(), unusable: true }
     }
 }
 
-/// What a configuration asks of the machine that it is read on.
+/// The access to the host that resolving a configuration needs.
 pub trait Machine {
-    /// The bytes of the file that `--config-file` names.
+    /// Reads the file named by `--config-file`.
     ///
-    /// *Errors*: with the text for the operator.
+    /// *Errors*: the file cannot be read; the message is for the operator.
     fn file(&self, path: &str) -> Result<Vec<u8>, ConfigError>;
-    /// Where others reach this machine: the address that it sends from by its default route.
+    /// Returns the address at which others can reach this machine, which is the source address of
+    /// its default route.
     fn address(&self) -> Option<IpAddr>;
 }
 
-/// A machine without files and addresses, for flags that need none.
+/// A stub host without files or addresses, for flags that need neither.
 struct NoMachine;
 
 impl Machine for NoMachine {
@@ -97,10 +98,12 @@ impl Machine for NoMachine {
     }
 }
 
-/// Reads arguments (without the program's name) and environment into a checked configuration.
+/// Parses the arguments (without the program name) and the environment into a validated
+/// configuration.
 ///
-/// *Errors*: the first problem found; nothing has been touched. A `--config-file` is refused.
-/// *Source*: flag > environment > default; etcd refuses a key that is given in both, we warn.
+/// *Errors*: the first problem found; there are no side effects. `--config-file` is rejected.
+/// *Source*: a flag overrides the environment, which overrides the default. etcd rejects a setting
+/// given in both; Engram logs a warning.
 pub fn read(
     args: &[String],
     environment: &BTreeMap<String, String>,
@@ -108,8 +111,8 @@ pub fn read(
     read_on(&NoMachine, args, environment)
 }
 
-/// As [`read`], on a machine. A `--config-file` stands alone, as in etcd: flags and variables given
-/// beside it do not count.
+/// Like [`read`], but with access to the host's files and address. As in etcd, flags and
+/// environment variables are ignored if `--config-file` is set.
 pub fn read_on(
     machine: &dyn Machine,
     args: &[String],

@@ -1,6 +1,6 @@
-//! Arguments and environment into "which flag was given, with what text, where".
-//! Invariant: flag over environment; the order of arguments decides between two of one name.
-//! Must not know: what a value means.
+//! Parses arguments and environment variables into the raw value and source of each flag.
+//! Invariant: a flag overrides its environment variable; if a flag is repeated, the last occurrence
+//! wins. Must not know: the meaning of a value.
 
 use std::collections::BTreeMap;
 
@@ -20,16 +20,16 @@ pub enum ValueSource {
     File,
 }
 
-/// The values that were given, by flag name, and what is worth a warning.
+/// The explicitly set flag values by name, and the warnings from parsing them.
 #[derive(Debug, Clone, Default)]
 pub struct FlagValues {
     values: BTreeMap<&'static str, (String, ValueSource)>,
-    /// One line each, for the log.
+    /// The warnings to log, one line each.
     pub warnings: Vec<String>,
 }
 
 impl FlagValues {
-    /// The text given for a flag, if any.
+    /// Returns the value of a flag if it was set explicitly.
     pub fn get(&self, name: &str) -> Option<&str> {
         self.values.get(name).map(|(text, _)| text.as_str())
     }
@@ -39,7 +39,7 @@ impl FlagValues {
         self.values.get(name).is_some_and(|(_, source)| *source == ValueSource::File)
     }
 
-    /// The same for a log: without passwords.
+    /// Returns a copy without passwords, for logging.
     pub(crate) fn without_secrets(&self) -> Self {
         let mut shown = self.clone();
         shown.values.remove("discovery-password");
@@ -49,26 +49,26 @@ impl FlagValues {
         shown
     }
 
-    /// Takes a value whose form was checked.
+    /// Stores a flag value whose syntax has already been validated.
     pub(crate) fn set(&mut self, flag: &'static Flag, text: String, source: ValueSource) {
         self.values.insert(flag.name, (text, source));
     }
 
-    /// The text given for a flag or its default.
+    /// Returns the value of a flag, or its default if it was not set.
     pub(crate) fn or_default(&self, flag: &'static Flag) -> &str {
         self.get(flag.name).unwrap_or(flag.default)
     }
 
-    /// The flags that were given, in the order of their names.
+    /// Returns the explicitly set flags and their values, sorted by name.
     pub(crate) fn flags(&self) -> impl Iterator<Item = (&'static Flag, &str)> {
         self.values.iter().filter_map(|(name, (text, _))| Some((Flag::find(name)?, text.as_str())))
     }
 }
 
-/// Reads arguments (without the program's name) and environment.
+/// Parses the arguments (without the program name) and the environment.
 ///
-/// *Errors*: an unknown flag (with the nearest known one), a missing or unreadable value, a word
-/// that is no flag. An unknown `ETCD_*` variable is a warning, as in etcd.
+/// *Errors*: an unknown flag (with a suggestion of the closest known flag), a missing or invalid
+/// value, or a positional argument. An unknown `ETCD_*` variable is only a warning, as in etcd.
 pub fn parse(
     args: &[String],
     environment: &BTreeMap<String, String>,
@@ -107,7 +107,8 @@ pub fn parse(
     Ok(given)
 }
 
-/// The `--config-file` of the arguments, or of the environment. *Source*: etcd.
+/// Returns the configuration file path from the arguments, or else from the environment. *Source*:
+/// etcd.
 pub(super) fn config_file<'a>(
     given: &'a FlagValues,
     environment: &'a BTreeMap<String, String>,
@@ -120,7 +121,7 @@ fn not_a_flag(word: &str) -> ConfigError {
     ConfigError::unusable(format!("{word:?} is not a valid flag"))
 }
 
-/// etcd up to 3.6 knew many flags with this prefix; drivers of etcd binaries still pass them.
+/// The prefix of many flags up to etcd 3.6. Tools that launch etcd still pass these flags.
 const OLD_PREFIX: &str = "experimental-";
 
 fn known(name: &str, warnings: &mut Vec<String>) -> Result<&'static Flag, ConfigError> {
@@ -160,7 +161,7 @@ fn add_environment(
             given.warnings.push(format!("--{name} is given as a flag; {variable} is not read"));
             continue;
         }
-        // Compat: etcd's code is 1 here.
+        // Compat: etcd exits with code 1 for an invalid environment variable.
         let value = checked(flag, value.clone(), variable);
         let value = value.map_err(|error| ConfigError::unusable(error.text))?;
         given.values.insert(flag.name, (value, ValueSource::Environment));
@@ -168,7 +169,7 @@ fn add_environment(
     Ok(())
 }
 
-/// The value of a flag once its form is known to be right; numbers in decimals.
+/// Validates the syntax of a flag's value and returns it, with numbers normalized to decimal.
 pub(super) fn checked(flag: &Flag, value: String, place: &str) -> Result<String, ConfigError> {
     let range = match flag.kind {
         FlagKind::Unsigned => 0..=i128::from(u64::MAX),
@@ -194,7 +195,7 @@ fn check_value(flag: &Flag, value: &str, place: &str) -> Result<(), ConfigError>
     let bad =
         |why: String| Err(ConfigError::new(format!("invalid value {value:?} for {place}: {why}")));
     match flag.kind {
-        // Compat: Go's flags say it so for a boolean.
+        // Compat: Go's flag package uses a different message for booleans.
         FlagKind::Bool if go_bool(value).is_none() => match place.strip_prefix("flag ") {
             Some(flag) => {
                 let text = format!("invalid boolean value {value:?} for {flag}: parse error");

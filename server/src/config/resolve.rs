@@ -1,5 +1,6 @@
-//! From given texts to one checked `ServerConfig`. Pure; etcd's checks and texts.
-//! Must not know: files and sockets. Whether a port is free is found out when it is bound.
+//! Converts raw flag values to a validated `ServerConfig`, with etcd's checks and messages. This
+//! module has no side effects. Must not know: files and sockets. Whether a port is free is
+//! discovered when it is bound.
 
 use std::path::PathBuf;
 
@@ -22,20 +23,20 @@ use crate::limits::{
     QUOTA_BYTES_ADVISED_MAX, QUOTA_BYTES_DEFAULT, REQUEST_BYTES_ADVISED_MAX, REQUEST_BYTES_CEILING,
 };
 
-/// A configuration and what is worth a warning.
+/// A validated configuration and the warnings produced while resolving it.
 #[derive(Debug, Clone)]
 pub struct Resolution {
     /// The checked configuration.
     pub config: ServerConfig,
-    /// One line each, for the log.
+    /// The warnings to log, one line each.
     pub warnings: Vec<String>,
     /// The configuration file that was read.
     pub config_file: Option<String>,
 }
 
-/// Reads and checks all given values.
+/// Validates all flag values and builds the configuration.
 ///
-/// *Errors*: a refused flag, an unreadable value, or a combination that etcd refuses too.
+/// *Errors*: a rejected flag, an invalid value, or a combination that etcd also rejects.
 pub fn resolve(mut given: FlagValues, machine: &dyn Machine) -> Result<Resolution, ConfigError> {
     let mut warnings = std::mem::take(&mut given.warnings);
     let values = Values(&given);
@@ -112,7 +113,7 @@ fn concurrent_streams(values: &Values<'_>) -> Result<u32, ConfigError> {
     u32::try_from(values.number(name)).map_err(|_| out_of_range(name))
 }
 
-/// Values that nothing here depends on and that etcd checks all the same.
+/// Validates the flags that Engram does not use but that etcd checks.
 fn check_the_rest(values: &Values<'_>, warnings: &mut Vec<String>) -> Result<(), ConfigError> {
     if values.duration("compact-hash-check-time").is_zero() {
         return Err(ConfigError::unusable("--compact-hash-check-time must be >0 (set to 0s)"));
@@ -140,7 +141,7 @@ const DEPRECATED: [(&str, &str); 2] = [
     ),
 ];
 
-/// Warns about ignored flags; why a cluster cannot be founded as a refused one wants it.
+/// Warns about ignored flags, and returns the bootstrap error for the first rejected flag, if any.
 fn treat(given: &FlagValues, warnings: &mut Vec<String>) -> Option<ConfigError> {
     let mut refused = None;
     for (flag, value) in given.flags() {
@@ -191,7 +192,7 @@ fn quota(bytes: i64, warnings: &mut Vec<String>) -> u64 {
             }
             bytes
         }
-        // etcd: a negative quota switches the check off.
+        // As in etcd, a negative quota disables the check.
         Err(_) => {
             warnings.push("disabled backend quota: --quota-backend-bytes is negative".to_owned());
             u64::MAX
@@ -217,7 +218,7 @@ fn request_bytes(bytes: u64, warnings: &mut Vec<String>) -> Result<usize, Config
     usize::try_from(bytes.min(REQUEST_BYTES_CEILING)).map_err(|_| out_of_range("max-request-bytes"))
 }
 
-/// Compat: every word but one is the default.
+/// Parses `--metrics`. Compat: any value other than `extensive` means `basic`.
 fn metrics_detail(text: &str, warnings: &mut Vec<String>) -> MetricsDetail {
     match text {
         "extensive" => return MetricsDetail::Extensive,

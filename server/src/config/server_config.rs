@@ -12,92 +12,94 @@ use super::{
     LogRotation, SpanSettings, StoreLimits,
 };
 
-/// The configuration of one member. All values are checked.
+/// The validated configuration of one member.
 #[derive(Debug, Clone)]
 pub struct ServerConfig {
-    /// Human-readable name.
+    /// The human-readable name of this member.
     pub name: String,
     /// Data directory.
     pub data_dir: PathBuf,
-    /// Whether a data directory of etcd is taken over.
+    /// Whether to import an existing etcd data directory.
     pub import_etcd_data: bool,
     /// Directory of the Raft log, when it is not inside the data directory.
     pub wal_dir: Option<PathBuf>,
     /// Client listeners; never empty.
     pub listen_client_urls: Vec<Endpoint>,
-    /// Client listeners for HTTP alone; when there is one, the others serve gRPC alone.
+    /// The HTTP-only client listeners. If there are any, the other client listeners serve only
+    /// gRPC.
     pub listen_client_http_urls: Vec<Endpoint>,
-    /// Client URLs as clients dial them.
+    /// The client URLs that this member advertises.
     pub advertise_client_urls: Vec<Endpoint>,
     /// Peer listeners; never empty.
     pub listen_peer_urls: Vec<Endpoint>,
-    /// Peer URLs as peers dial them.
+    /// The peer URLs that this member advertises.
     pub advertise_peer_urls: Vec<Endpoint>,
     /// Listeners for metrics and health only.
     pub listen_metrics_urls: Vec<Endpoint>,
-    /// What the feature gates switch.
+    /// The state of the feature gates.
     pub gates: FeatureGates,
-    /// Certificates and their rules.
+    /// The TLS settings for client and peer connections.
     pub tls: TlsSettings,
     /// Options of the listening sockets.
     pub sockets: SocketOptions,
-    /// Where the founding members find each other; `None` when they are all named.
+    /// The v3 discovery settings, or `None` if no discovery service is used.
     pub discovery: Option<DiscoverySettings>,
-    /// The domain that names the founding members; `None` when none does.
+    /// The domain for DNS SRV discovery, or `None` if it is not used.
     pub discovery_domain: Option<DiscoveryDomain>,
-    /// The founding members; with `discovery`, this one alone until they are found, and also where
-    /// the flags name none that can be read.
+    /// The initial members. Contains only this member until discovery has finished, or if the flags
+    /// give no valid member list.
     pub initial_cluster: InitialCluster,
-    /// Why these flags cannot found or join a cluster, as far as the flags alone show. Ignored if
-    /// the member already exists.
+    /// The reason why these flags cannot bootstrap or join a cluster, as far as the flags alone
+    /// show. Ignored if the member already exists.
     pub founding_error: Option<ConfigError>,
-    /// Found or join.
+    /// Whether the member bootstraps a new cluster or joins an existing one.
     pub initial_cluster_state: ClusterState,
-    /// Goes into the cluster id.
+    /// The token from which the cluster ID is derived.
     pub initial_cluster_token: String,
-    /// Whether changes of the members are refused that would end the quorum.
+    /// Whether membership changes that would lose the quorum are rejected.
     pub strict_reconfig_check: bool,
-    /// Most members without a vote.
+    /// The maximum number of learners.
     pub max_learners: usize,
-    /// Whether this member forgets all others and goes on alone.
+    /// Whether this member removes all other members and continues as a single-member cluster.
     pub force_new_cluster: bool,
-    /// Raft heartbeat.
+    /// The Raft heartbeat interval.
     pub heartbeat_interval: Duration,
     /// Raft election timeout.
     pub election_timeout: Duration,
     /// Log entries between snapshots.
     pub snapshot_count: u64,
-    /// State size at which writes are refused, in bytes.
+    /// The database size at which writes are rejected, in bytes.
     pub quota_backend_bytes: u64,
-    /// `--min-free-disk-bytes` as it was given: 0 selects the default, and less turns it off.
+    /// The raw value of `--min-free-disk-bytes`: 0 selects the default, and a negative value
+    /// disables the check.
     pub min_free_disk_bytes: i64,
     /// The limits that etcd does not have.
     pub limits: StoreLimits,
-    /// Largest request, in bytes.
+    /// The maximum request size, in bytes.
     pub max_request_bytes: usize,
-    /// Most operations of one transaction.
+    /// The maximum number of operations in a transaction.
     pub max_txn_ops: usize,
-    /// Most streams of one connection.
+    /// The maximum number of concurrent streams per connection.
     pub max_concurrent_streams: u32,
     /// How long a client must wait between pings while a call is open; never zero.
     pub keepalive_min_time: Duration,
-    /// Pings of idle client connections; `None` when switched off.
+    /// The interval between keepalive pings on idle client connections, or `None` if disabled.
     pub keepalive_interval: Option<Duration>,
-    /// Patience with those pings; `None` when switched off.
+    /// The timeout for a keepalive ping response, or `None` if disabled.
     pub keepalive_timeout: Option<Duration>,
-    /// Period of progress notifications.
+    /// The interval between watch progress notifications.
     pub watch_progress_interval: Duration,
-    /// Dropping of old history.
+    /// The automatic compaction policy.
     pub auto_compaction: AutoCompaction,
     /// Level of the log: `debug`, `info`, `warn`, `error`.
     pub log_level: String,
     /// Format of the log.
     pub log_format: LogFormat,
-    /// Where the log goes: `default`, `stderr`, `stdout` or a path.
+    /// The log outputs: `default`, `stderr`, `stdout` or file paths.
     pub log_outputs: Vec<String>,
     /// The rotation of the log file; `None` if it is off.
     pub log_rotation: Option<LogRotation>,
-    /// Unary calls that take longer are logged; `None` for never.
+    /// The duration above which a unary call is logged as slow, or `None` to log none.
     pub slow_call: Option<Duration>,
     /// Detail of the metrics.
     pub metrics: MetricsDetail,
@@ -109,69 +111,74 @@ pub struct ServerConfig {
     pub spans: Option<SpanSettings>,
     /// Whether `/debug/pprof/` is served.
     pub enable_pprof: bool,
-    /// `--store-access=owner`.
+    /// Whether only root and the user who started the member may connect (`--store-access=owner`).
     pub admits_only_owner: bool,
-    /// Whether other origins and host names than the member's own are rejected, unless listed.
+    /// Whether requests with a foreign origin or host name are rejected, unless that origin or name
+    /// is explicitly allowed.
     pub reject_foreign_requests: bool,
-    /// Origins that browsers may ask from; `*` for all.
+    /// The origins allowed for cross-origin requests; `*` allows all.
     pub cors: Vec<String>,
-    /// Host names that clients without TLS may call us by; `*` for all.
+    /// The host names that clients may use without TLS; `*` allows all.
     pub host_whitelist: Vec<String>,
-    /// What was given, without passwords, for the first line of the log.
+    /// The explicitly set flags without passwords, for the startup log line.
     pub given: FlagValues,
     /// The type and options of authentication tokens.
     pub auth_token: AuthTokenOptions,
     /// How long a simple token lives after its last use.
     pub auth_token_ttl: Duration,
-    /// The work of hashing a password, as a power of two.
+    /// The bcrypt cost for hashing passwords, which is the base-2 logarithm of the work.
     pub bcrypt_cost: u32,
 }
 
 impl ServerConfig {
-    /// A flag as it was given, or its default; numbers in decimals.
+    /// Returns a flag's value or its default, with numbers in decimal.
     pub fn flag(&self, name: &str) -> &str {
         self.given.or_default(Flag::find(name).expect("the name is a row of the table"))
     }
 
-    /// Whether a switch is on, by its flag or by default.
+    /// Returns whether a boolean flag is true, either explicitly or by default.
     pub fn is_on(&self, name: &str) -> bool {
         go_bool(self.flag(name)).unwrap_or_default()
     }
 
-    /// The address that peers are dialled from; `None` where the system chooses it.
+    /// Returns the source address for peer connections, or `None` to let the operating system
+    /// choose.
     ///
-    /// *Source*: etcd: the first address of the advertised peer URLs that others can reach.
+    /// *Source*: etcd uses the first advertised peer address that is neither loopback nor
+    /// unspecified.
     pub fn peer_local_address(&self) -> Option<IpAddr> {
         let urls = self.advertise_peer_urls.iter().filter(|_| self.gates.dials_from_advertised());
         let mut addresses = urls.filter_map(|url| url.host.parse::<IpAddr>().ok());
         addresses.find(|address| !address.is_loopback() && !address.is_unspecified())
     }
 
-    /// How long a request may take before its outcome is unknown.
-    /// *Source*: etcd: 5 s for queueing and the disk, and two elections.
+    /// Returns the timeout after which a request's outcome is unknown. *Source*: etcd allows 5 s
+    /// for queueing and disk I/O, plus two election timeouts.
     pub fn request_timeout(&self) -> Duration {
         Duration::from_secs(5) + 2 * self.election_timeout
     }
 
-    /// The smallest lease time in seconds. *Source*: etcd: 1.5 election timeouts, rounded up.
+    /// Returns the minimum lease TTL in seconds. *Source*: etcd uses 1.5 election timeouts, rounded
+    /// up.
     pub fn min_lease_ttl_s(&self) -> i64 {
         let millis = self.election_timeout.as_millis() as u64 * 3 / 2;
         millis.div_ceil(1000) as i64
     }
 }
 
-/// `--metrics`.
+/// The level of metrics detail selected by `--metrics`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum MetricsDetail {
-    /// etcd leaves latency histograms out; we do not.
+    /// The default level. etcd omits latency histograms at this level; Engram includes them.
     Basic,
-    /// Everything.
+    /// All metrics, including latency histograms.
     Extensive,
 }
 
 /// Options of the listening sockets.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct SocketOptions {
-    /// Share the port with other processes that want the same.
+    /// Whether to set `SO_REUSEPORT`, which lets other processes with that option bind the same
+    /// port.
     pub reuse_port: bool,
 }

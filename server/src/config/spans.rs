@@ -1,26 +1,28 @@
-//! `--enable-distributed-tracing` and what goes with it, with etcd's checks and texts.
+//! Parses `--enable-distributed-tracing` and its related flags, with etcd's checks and messages.
 //! Must not know: OpenTelemetry, sockets.
 
 use super::ConfigError;
 use super::values::Values;
 
-/// Of so many calls, `samples` are sent to the collector.
+/// The denominator of the sampling rate: `samples` out of this many calls are traced.
 pub const SAMPLES_OF: u32 = 1_000_000;
 
-/// Where spans are sent, and for which calls.
+/// The tracing settings: where spans are sent, and how many calls are sampled.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct SpanSettings {
-    /// `host:port` of a collector that speaks OTLP over gRPC in the clear.
+    /// The `host:port` of a collector that accepts OTLP over gRPC without TLS.
     pub address: String,
-    /// `service.name`; the same for all members.
+    /// The `service.name` attribute of the spans, which is the same for all members.
     pub service_name: String,
-    /// `service.instance.id`; another one for each member.
+    /// The `service.instance.id` attribute of the spans, which is unique to each member.
     pub instance_id: Option<String>,
-    /// How many of [`SAMPLES_OF`] calls are traced when the caller has not decided.
+    /// The number of calls out of [`SAMPLES_OF`] that are traced if the caller has made no sampling
+    /// decision.
     pub samples: u32,
 }
 
-/// None when it is switched off; then nothing of it is checked, as in etcd.
+/// Reads the tracing flags. Returns `None` if tracing is disabled; as in etcd, the flags are then
+/// not validated.
 pub(super) fn read(values: &Values<'_>) -> Result<Option<SpanSettings>, ConfigError> {
     if !values.switch("enable-distributed-tracing") {
         return Ok(None);

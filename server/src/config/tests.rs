@@ -1,4 +1,4 @@
-//! The table and the checks of the configuration, row by row.
+//! Table-driven tests of flag parsing and validation.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -42,7 +42,7 @@ fn both_spellings_and_one_dash_are_read() {
     }
 }
 
-/// A line, and the text that refuses it.
+/// Pairs of a command line and the expected error message.
 type Refusals = &'static [(&'static str, &'static str)];
 
 #[rustfmt::skip]

@@ -1,16 +1,17 @@
-//! Reading of single values as Go's flag package reads them, and the nearest known name.
+//! Parses single values as Go's flag package does, and suggests the closest known name for a typo.
 //! Must not know: which flag a value belongs to.
 
 /// Why a flag's number is invalid.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum NumberProblem {
-    /// It is not an integer.
+    /// The value is not an integer.
     Form,
-    /// It is a number, and none that the flag can have.
+    /// The value is an integer outside the flag's range.
     Range,
 }
 
-/// Reads a whole number as Go's flags do: also `0x80000000`, `0b1`, `0o17`, `017` and `1_000`.
+/// Parses an integer as Go's flag package does, including `0x80000000`, `0b1`, `0o17`, `017` and
+/// `1_000`.
 pub(crate) fn go_integer(text: &str) -> Result<i128, NumberProblem> {
     let (sign, digits) = match text.strip_prefix(['+', '-']) {
         Some(digits) if text.starts_with('-') => (-1, digits),
@@ -22,7 +23,7 @@ pub(crate) fn go_integer(text: &str) -> Result<i128, NumberProblem> {
     let prefixed =
         prefixes.iter().find_map(|(prefix, radix)| Some((lower.strip_prefix(prefix)?, *radix)));
     let (body, radix) = match prefixed {
-        // An underscore may part the prefix from the digits.
+        // An underscore may separate the base prefix from the digits.
         Some((body, radix)) => (body.strip_prefix('_').unwrap_or(body), radix),
         None if lower.len() > 1 && lower.starts_with('0') => (&lower[1..], 8),
         None => (lower.as_str(), 10),
@@ -33,7 +34,7 @@ pub(crate) fn go_integer(text: &str) -> Result<i128, NumberProblem> {
     if !is_parted || plain.is_empty() || !plain.chars().all(|digit| digit.is_digit(radix)) {
         return Err(NumberProblem::Form);
     }
-    // Only its length can be wrong now.
+    // The digits are valid, so the only possible error is overflow.
     let number = i128::from_str_radix(&plain, radix).map_err(|_| NumberProblem::Range)?;
     Ok(sign * number)
 }
@@ -47,9 +48,11 @@ pub(crate) fn go_bool(text: &str) -> Option<bool> {
     }
 }
 
-/// The known name with the smallest edit distance to `given`, when it is near enough to be meant.
+/// Returns the known name with the smallest edit distance to `given`, if it is close enough to be a
+/// likely typo.
 pub fn nearest<'a>(given: &str, known: impl Iterator<Item = &'a str>) -> Option<&'a str> {
-    // Of a short word something must be left.
+    // Keep the allowed distance below the word's length, so that a short word does not match
+    // everything.
     let allowed = (given.len() / 3).max(2).min(given.len().saturating_sub(1));
     known
         .map(|name| (edit_distance(given, name), name))

@@ -41,10 +41,11 @@ impl Timing {
     }
 }
 
-/// *Source*: grpc-go, when etcd sets nothing because of a zero.
+/// The minimum interval between client pings if the flag is 0. *Source*: grpc-go's default, which
+/// applies because etcd then sets nothing.
 const PING_MIN_TIME_UNSET: Duration = Duration::from_secs(5 * 60);
 
-/// *Source*: grpc-go: servers do not ping more often.
+/// The minimum interval between server pings. *Source*: grpc-go.
 const PING_INTERVAL_MIN: Duration = Duration::from_secs(1);
 
 pub(super) fn keepalive_min_time(values: &Values<'_>) -> Duration {
@@ -52,7 +53,7 @@ pub(super) fn keepalive_min_time(values: &Values<'_>) -> Duration {
     given.filter(not_zero).unwrap_or(PING_MIN_TIME_UNSET)
 }
 
-/// Compat: a zero in one of the two switches both off.
+/// Returns the keepalive interval. Compat: a zero interval or a zero timeout disables keepalive.
 pub(super) fn keepalive_interval(values: &Values<'_>) -> Option<Duration> {
     let interval = Some(values.duration("grpc-keepalive-interval")).filter(not_zero)?;
     not_zero(&values.duration("grpc-keepalive-timeout")).then(|| interval.max(PING_INTERVAL_MIN))

@@ -1,7 +1,7 @@
-//! The TLS flags: files, allowed names, versions and cipher suites.
+//! Parses the TLS flags: files, allowed names, versions and cipher suites.
 //!
-//! Compat: etcd's checks and texts. Must not know: files' contents, rustls. Reading the files is
-//! `crate::tls`.
+//! Compat: the checks and messages are etcd's. Must not know: file contents, rustls. `crate::tls`
+//! reads the files.
 
 use std::path::PathBuf;
 
@@ -11,42 +11,43 @@ use super::{ConfigError, Endpoint};
 /// The names that a verified certificate must have to be accepted.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub enum AllowedNames {
-    /// Every certificate of the CA.
+    /// Accepts any certificate signed by the trusted CA.
     #[default]
     Any,
-    /// One of these common names.
+    /// Accepts only certificates with one of these common names.
     CommonNames(Vec<String>),
-    /// A certificate that is valid for one of these names or addresses.
+    /// Accepts only certificates that are valid for one of these host names or addresses.
     Hosts(Vec<String>),
 }
 
-/// The files and rules of one kind of connection: with clients, or with peers.
+/// The TLS files and options for either client or peer connections.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct TlsFiles {
     /// The server's certificate with its chain, PEM.
     pub cert: Option<PathBuf>,
-    /// Its key, PEM.
+    /// The private key of the server certificate, PEM.
     pub key: Option<PathBuf>,
-    /// The certificate shown when dialling, when it is another one.
+    /// The certificate presented on outgoing connections, if it differs from the server
+    /// certificate.
     pub client_cert: Option<PathBuf>,
-    /// Its key.
+    /// The private key of the certificate for outgoing connections.
     pub client_key: Option<PathBuf>,
-    /// The CAs of the other side, PEM.
+    /// The trusted CAs for verifying the other side's certificate, PEM.
     pub trusted_ca: Option<PathBuf>,
-    /// Revoked certificates, DER (as etcd takes it) or PEM.
+    /// The certificate revocation list, in DER (as for etcd) or PEM.
     pub revoked: Option<PathBuf>,
-    /// A client must show a certificate even without `trusted_ca`.
+    /// Whether clients must present a certificate even without `trusted_ca`.
     pub client_cert_auth: bool,
-    /// Make a certificate of our own when no file is given.
+    /// Whether to generate a self-signed certificate if no file is given.
     pub auto: bool,
-    /// The accepted names.
+    /// The names that the other side's certificate must have.
     pub allowed: AllowedNames,
-    /// Do not compare a dialling peer's address with the names in its certificate.
+    /// Whether to skip checking a connecting peer's address against the names in its certificate.
     pub skip_client_san: bool,
 }
 
 impl TlsFiles {
-    /// Whether there is (or will be) a certificate to serve with.
+    /// Returns whether a server certificate is configured or will be generated.
     pub fn is_given(&self) -> bool {
         self.cert.is_some() || self.key.is_some() || self.auto
     }
@@ -66,24 +67,25 @@ pub enum TlsVersion {
     V13,
 }
 
-/// TLS as the flags want it.
+/// The TLS settings from the flags.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct TlsSettings {
-    /// Connections with clients.
+    /// The TLS settings for client connections.
     pub clients: TlsFiles,
-    /// Connections with peers.
+    /// The TLS settings for peer connections.
     pub peers: TlsFiles,
-    /// The oldest version.
+    /// The minimum TLS version.
     pub version_min: TlsVersion,
-    /// The newest version.
+    /// The maximum TLS version.
     pub version_max: TlsVersion,
-    /// Suites of TLS 1.2 by their IANA names; empty for all of ours. Those of 1.3 cannot be chosen.
+    /// The TLS 1.2 cipher suites by IANA name, or empty for all supported suites. TLS 1.3 suites
+    /// are not configurable.
     pub cipher_suites: Vec<String>,
-    /// How long a certificate of our own making is valid, in years.
+    /// The validity of a generated self-signed certificate, in years.
     pub self_signed_years: u64,
 }
 
-/// The suites of TLS 1.2 that are offered: with forward secrecy and authenticated encryption.
+/// The supported TLS 1.2 cipher suites, all with forward secrecy and authenticated encryption.
 pub const CIPHER_SUITES: [&str; 6] = [
     "TLS_ECDHE_ECDSA_WITH_AES_256_GCM_SHA384",
     "TLS_ECDHE_ECDSA_WITH_AES_128_GCM_SHA256",
@@ -93,11 +95,12 @@ pub const CIPHER_SUITES: [&str; 6] = [
     "TLS_ECDHE_RSA_WITH_CHACHA20_POLY1305_SHA256",
 ];
 
-/// Suites of TLS 1.3: accepted and always on, as with etcd.
+/// The TLS 1.3 cipher suites. As in etcd, their names are accepted and they are always enabled.
 const SUITES_13: [&str; 3] =
     ["TLS_AES_128_GCM_SHA256", "TLS_AES_256_GCM_SHA384", "TLS_CHACHA20_POLY1305_SHA256"];
 
-/// What else etcd would take: no forward secrecy, or no authenticated encryption.
+/// Cipher suites that etcd accepts but Engram does not, because they lack forward secrecy or
+/// authenticated encryption.
 const SUITES_WEAK: [&str; 13] = [
     "TLS_RSA_WITH_RC4_128_SHA",
     "TLS_RSA_WITH_3DES_EDE_CBC_SHA",
@@ -194,7 +197,7 @@ fn allowed(names: &[String], hosts: &[String]) -> Result<AllowedNames, ConfigErr
     }
 }
 
-/// A certificate without its key, or the other way round.
+/// Rejects a certificate without its key, or a key without its certificate.
 fn pairs(files: &TlsFiles) -> Result<(), ConfigError> {
     let shown = |path: &Option<PathBuf>| {
         path.as_ref().map(|path| path.display().to_string()).unwrap_or_default()
@@ -235,9 +238,10 @@ fn versions(min: &str, max: &str) -> Result<(TlsVersion, TlsVersion), ConfigErro
     Ok((oldest, newest))
 }
 
-/// The suites of TLS 1.2 among those given.
+/// Returns the supported TLS 1.2 suites from the given list, and warns about unsupported ones.
 ///
-/// *Errors*: none of them is offered, but they were to be the only ones.
+/// *Errors*: the list has unsupported suites and no supported TLS 1.2 suite, or only TLS 1.3 is
+/// enabled.
 fn cipher_suites(
     given: &[String],
     oldest: TlsVersion,
@@ -268,7 +272,8 @@ fn cipher_suites(
             refused.push(format!("unexpected TLS cipher suite {name:?}"));
         }
     }
-    // Without any suite left all would be offered, which is more than was asked for.
+    // An empty result would enable all suites, which is more than the operator requested, so fail
+    // instead.
     match refused.first() {
         Some(why) if suites.is_empty() => Err(ConfigError::unusable(why.clone())),
         _ => {
@@ -278,7 +283,7 @@ fn cipher_suites(
     }
 }
 
-/// Every secure URL needs a certificate. *Source*: etcd's checks of its listeners.
+/// Checks that every TLS URL has a certificate. *Source*: etcd's listener checks.
 pub(super) fn check_listeners(
     tls: &TlsSettings,
     clients: &[Endpoint],
@@ -306,7 +311,7 @@ pub(super) fn check_listeners(
     Ok(())
 }
 
-/// What is worth a warning: files given for URLs that are in the clear.
+/// Warns if TLS options are set for URLs that do not use TLS.
 pub(super) fn warn_of_clear_urls(
     tls: &TlsSettings,
     clients: &[Endpoint],

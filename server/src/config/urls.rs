@@ -1,19 +1,19 @@
-//! The URLs of listeners and members, read with etcd's rules and texts.
-//! Invariant: `text` is exactly what was given (trimmed), because ids are hashed from it.
+//! Parses listener and member URLs with etcd's rules and messages. Invariant: `text` is exactly the
+//! trimmed input, because member IDs are hashed from it.
 
 use std::fmt;
 use std::net::IpAddr;
 
 use super::ConfigError;
 
-/// What a URL asks for.
+/// The scheme of a URL, which selects the transport and whether TLS is used.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Scheme {
-    /// TCP, in the clear.
+    /// TCP without TLS.
     Http,
     /// TCP with TLS.
     Https,
-    /// A unix socket, in the clear.
+    /// A Unix socket without TLS.
     Unix,
     /// A unix socket with TLS.
     Unixs,
@@ -22,11 +22,12 @@ pub enum Scheme {
 /// One URL of a listener or of a member: `http://host:port`, `unix:///path`.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Endpoint {
-    /// As it was given, for instance `http://127.0.0.1:2379`.
+    /// The URL as it was given, for example `http://127.0.0.1:2379`.
     pub text: String,
-    /// Its kind of connection.
+    /// The URL's scheme.
     pub scheme: Scheme,
-    /// Host without brackets: a name or an IP address. Of a unix socket: the path of its file.
+    /// The host name or IP address, without brackets. For a Unix socket, the path of the socket
+    /// file.
     pub host: String,
     /// TCP port; 0 for a unix socket.
     pub port: u16,
@@ -39,7 +40,7 @@ impl fmt::Display for Endpoint {
 }
 
 impl Endpoint {
-    /// Reads one URL. *Errors*: etcd's texts.
+    /// Parses one URL. *Errors*: the URL is invalid; the messages are etcd's.
     pub fn read(given: &str) -> Result<Self, ConfigError> {
         let text = given.trim();
         let (scheme, rest) = split_scheme(text)?;
@@ -58,14 +59,15 @@ impl Endpoint {
         Ok(Endpoint { text: text.to_owned(), scheme, host: host.to_owned(), port })
     }
 
-    /// Reads a comma separated list; sorted, as etcd sorts it.
+    /// Parses a comma-separated list of URLs and sorts it, as etcd does.
     pub(crate) fn read_list(given: &str) -> Result<Vec<Self>, ConfigError> {
         let mut all = given.split(',').map(Endpoint::read).collect::<Result<Vec<_>, _>>()?;
         all.sort();
         Ok(all)
     }
 
-    /// A listener binds an address, not a name. *Source*: etcd `checkBindURLs`.
+    /// Checks that the host is an IP address, `localhost` or a Unix socket, because a listener
+    /// cannot bind a name. *Source*: etcd `checkBindURLs`.
     pub(crate) fn check_bindable(&self) -> Result<(), ConfigError> {
         let literal = self.host.parse::<IpAddr>().is_ok();
         if literal || self.host == "localhost" || self.is_unix() {
@@ -79,7 +81,7 @@ impl Endpoint {
         self.host.parse::<IpAddr>().is_ok_and(|ip| ip.is_unspecified())
     }
 
-    /// The same URL with an address in the place of its host.
+    /// Returns this URL with its host replaced by `address`.
     pub(crate) fn at(&self, address: IpAddr) -> Self {
         let mut url = Endpoint { host: address.to_string(), ..self.clone() };
         let scheme = if url.is_secure() { "https" } else { "http" };
@@ -97,7 +99,7 @@ impl Endpoint {
         matches!(self.scheme, Scheme::Unix | Scheme::Unixs)
     }
 
-    /// `host:port` as a socket address text, with brackets for IPv6; the path of a unix socket.
+    /// Returns `host:port`, with brackets for IPv6, or the path of a Unix socket.
     pub fn authority(&self) -> String {
         match self.host.contains(':') {
             _ if self.is_unix() => self.host.clone(),
@@ -107,7 +109,8 @@ impl Endpoint {
     }
 }
 
-/// Compat: the texts of Go's `url.Parse`, which etcd hands on.
+/// Splits a URL into its scheme and the rest. Compat: the messages are those of Go's `url.Parse`,
+/// which etcd passes on.
 fn split_scheme(text: &str) -> Result<(Scheme, &str), ConfigError> {
     let unknown = || bad("URL scheme must be http, https, unix, or unixs", text);
     let Some((scheme, rest)) = text.split_once(':') else { return Err(unknown()) };
@@ -126,20 +129,21 @@ fn split_scheme(text: &str) -> Result<(Scheme, &str), ConfigError> {
     Ok((scheme, rest.strip_prefix("//").unwrap_or(rest)))
 }
 
-/// Compat: etcd's socket file is host and path together: `unix://localhost:2379` is the file
-/// `localhost:2379` of the current directory.
+/// Builds a Unix socket endpoint. Compat: etcd joins host and path to form the file name, so
+/// `unix://localhost:2379` is the file `localhost:2379` in the current directory.
 fn unix(text: &str, scheme: Scheme, path: &str) -> Result<Endpoint, ConfigError> {
     if path.is_empty() {
         return Err(bad("URL address does not have the form \"unix:/path/to/socket\"", text));
     }
-    // This is the operating system's limit; its own error would be less clear.
+    // Check the operating system's path length limit here, because its own error would be less
+    // clear.
     if path.len() > UNIX_PATH_BYTES_MAX {
         return Err(bad("the path of a unix socket has at most 107 bytes", text));
     }
     Ok(Endpoint { text: text.to_owned(), scheme, host: path.to_owned(), port: 0 })
 }
 
-/// `sockaddr_un.sun_path` without its end.
+/// The size of `sockaddr_un.sun_path` without the terminating NUL.
 const UNIX_PATH_BYTES_MAX: usize = 107;
 
 fn split_host_port<'a>(authority: &'a str, text: &str) -> Result<(&'a str, u16), ConfigError> {

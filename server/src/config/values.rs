@@ -1,5 +1,5 @@
-//! Typed access to values whose form was checked when they were parsed.
-//! Must not know: what a value is for.
+//! Typed access to flag values whose syntax was validated during parsing. Must not know: how a
+//! value is used.
 
 use std::path::PathBuf;
 use std::time::Duration;
@@ -9,7 +9,7 @@ use go_text::duration;
 use super::text::go_bool;
 use super::{ConfigError, Endpoint, Flag, FlagValues};
 
-/// The values of all flags: given, or their defaults.
+/// The values of all flags, falling back to their defaults.
 pub(super) struct Values<'a>(pub(super) &'a FlagValues);
 
 impl Values<'_> {
@@ -33,12 +33,12 @@ impl Values<'_> {
         go_bool(self.text(name)).expect("the form was checked by parse")
     }
 
-    /// *Shape*: none for an empty text.
+    /// Returns a flag's value as a path. *Shape*: `None` if the value is empty.
     pub(super) fn path(&self, name: &str) -> Option<PathBuf> {
         Some(self.text(name)).filter(|text| !text.is_empty()).map(PathBuf::from)
     }
 
-    /// The parts of a comma separated list. *Shape*: empty for an empty text.
+    /// Splits a flag's value at commas. *Shape*: empty if the value is empty.
     pub(super) fn list(&self, name: &str) -> Vec<String> {
         let parts = self.text(name).split(',').map(str::trim).filter(|part| !part.is_empty());
         parts.map(str::to_owned).collect()

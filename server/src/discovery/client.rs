@@ -1,5 +1,5 @@
-//! Requests to the store that members find each other through: its endpoints in turn, TLS, a user.
-//! Must not know: what its keys mean.
+//! A client for the discovery service, with endpoint failover, TLS and authentication. Must not
+//! know: the meaning of the discovery keys.
 
 use std::io;
 use std::path::PathBuf;
@@ -27,7 +27,7 @@ use tonic::{Request, Status};
 use crate::config::DiscoverySettings;
 use crate::tls::client_config;
 
-/// Why a request was not answered; a later one may be. The text is for the log.
+/// A failed discovery request that may succeed on retry. The string is the message for the log.
 #[derive(Debug)]
 pub(super) struct DiscoveryFailure(pub(super) String);
 
@@ -44,15 +44,15 @@ const PING_INTERVAL_MIN: Duration = Duration::from_secs(10);
 pub(super) struct DiscoveryClient {
     settings: DiscoverySettings,
     tls: Arc<rustls::ClientConfig>,
-    /// The endpoint that answered last, and the token that it gave.
+    /// The channel to the endpoint that last responded, and the auth token that it issued.
     open: Option<(Channel, Option<String>)>,
 }
 
-/// A connection of any kind.
+/// A connected byte stream: TCP or Unix socket, with or without TLS.
 trait DiscoverySocket: AsyncRead + AsyncWrite + Send + Unpin {}
 impl<T: AsyncRead + AsyncWrite + Send + Unpin> DiscoverySocket for T {}
 
-/// Where an endpoint is.
+/// The TCP address or Unix socket path of a discovery endpoint.
 #[derive(Debug, Clone)]
 enum EndpointAddress {
     Tcp(String),
@@ -60,7 +60,7 @@ enum EndpointAddress {
 }
 
 impl DiscoveryClient {
-    /// *Errors*: a file for TLS cannot be used.
+    /// Creates a client without connecting. *Errors*: a TLS file cannot be used.
     pub(super) fn new(settings: DiscoverySettings) -> Result<Self, String> {
         let certificate =
             settings.certificate.as_ref().map(|(cert, key)| (cert.as_path(), key.as_path()));
@@ -70,7 +70,7 @@ impl DiscoveryClient {
         Ok(DiscoveryClient { settings, tls: Arc::new(tls), open: None })
     }
 
-    /// The rows of a key, or of all keys that begin so; and the store's revision.
+    /// Returns the key-value pairs for a key or a prefix, and the store's revision.
     pub(super) async fn get(
         &mut self,
         key: &str,
@@ -99,7 +99,7 @@ impl DiscoveryClient {
         self.answered(answer).map(drop)
     }
 
-    /// Waits until a key that begins so changes, from this revision on.
+    /// Waits until a key with `prefix` changes at or after revision `from`.
     pub(super) async fn next_change(
         &mut self,
         prefix: &str,
@@ -112,13 +112,13 @@ impl DiscoveryClient {
             ..WatchCreateRequest::default()
         };
         let first = WatchRequest { request_union: Some(RequestUnion::CreateRequest(create)) };
-        // Held open: etcd ends the watch with the stream of requests.
+        // Keep the sender alive, because etcd ends the watch when the request stream ends.
         let (sender, requests) = tokio::sync::mpsc::channel(1);
-        // The channel is new and has room.
+        // The send cannot fail, because the channel is new and has capacity.
         drop(sender.try_send(first));
         let requests = tokio_stream::wrappers::ReceiverStream::new(requests);
         let (channel, mut request) = self.request(requests).await?;
-        // It lasts as long as it takes.
+        // Remove the request timeout, because the watch may wait indefinitely.
         request.metadata_mut().remove("grpc-timeout");
         let answers = WatchClient::new(channel).watch(request).await;
         let mut answers = self.answered(answers)?;
@@ -135,7 +135,8 @@ impl DiscoveryClient {
         }
     }
 
-    /// A failed request is asked of another endpoint the next time.
+    /// Unwraps a response. After a failure, drops the connection so that the next request uses
+    /// another endpoint.
     fn answered<T>(
         &mut self,
         answer: Result<tonic::Response<T>, Status>,
@@ -147,7 +148,8 @@ impl DiscoveryClient {
         Ok(answer?.into_inner())
     }
 
-    /// A request with its token and its time, and the way to the store.
+    /// Connects if necessary, and returns the channel and a request with the auth token and timeout
+    /// set.
     async fn request<T>(&mut self, message: T) -> Result<(Channel, Request<T>), DiscoveryFailure> {
         if self.open.is_none() {
             self.open = Some(self.connect().await?);
@@ -187,7 +189,7 @@ impl DiscoveryClient {
         request.set_timeout(self.settings.request_timeout);
         match AuthClient::new(channel).authenticate(request).await {
             Ok(answer) => Ok(Some(answer.into_inner().token)),
-            // Compat: a client with a user may ask a store that wants none.
+            // Compat: a client with credentials may use a store that has authentication disabled.
             Err(status) if status.message().ends_with("authentication is not enabled") => Ok(None),
             Err(status) => Err(status.into()),
         }
@@ -200,7 +202,7 @@ impl DiscoveryClient {
             let (place, server_name, tls) = (place.clone(), server_name.clone(), Arc::clone(&tls));
             async move { open(place, server_name, tls).await.map(TokioIo::new) }
         });
-        // The authority of a request; the connector decides where it goes.
+        // This URI only sets the request's authority. The connector chooses the actual address.
         Endpoint::from_static("http://discovery")
             .http2_keep_alive_interval(self.settings.keepalive_time.max(PING_INTERVAL_MIN))
             .keep_alive_timeout(self.settings.keepalive_timeout)
@@ -209,7 +211,7 @@ impl DiscoveryClient {
             .map_err(|error| innermost(&error))
     }
 
-    /// An endpoint's address and, with TLS, the name required in its certificate.
+    /// Returns an endpoint's address and, with TLS, the name required in its certificate.
     fn address(
         &self,
         endpoint: &str,
@@ -253,7 +255,7 @@ async fn open(
     }
 }
 
-/// What is at the bottom of it: the layers above say nothing.
+/// Returns the message of an error's root cause, because the outer errors are uninformative.
 fn innermost(error: &dyn std::error::Error) -> String {
     let mut innermost = error;
     while let Some(source) = innermost.source() {

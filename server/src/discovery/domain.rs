@@ -1,13 +1,13 @@
-//! Finds the founding members in the SRV records of a domain: `--discovery-srv`.
+//! Finds the initial members in the DNS SRV records of a domain (`--discovery-srv`).
 //!
 //! ```text
-//! _etcd-server-ssl._tcp.<domain>   those that speak TLS to each other
-//! _etcd-server._tcp.<domain>       the others
+//! _etcd-server-ssl._tcp.<domain>   members that use TLS between peers
+//! _etcd-server._tcp.<domain>       members that do not
 //! ```
 //!
-//! Invariants: this member is the one whose record resolves to an address that it advertises;
-//! without such a record it does not start. *Source*: etcd, for names, texts and log lines.
-//! Must not know: DNS, the data directory.
+//! Invariants: this member's record is the record that resolves to one of its advertised addresses;
+//! without such a record the member does not start. *Source*: etcd, for the record names, error
+//! messages and log lines. Must not know: DNS, the data directory.
 
 use std::net::SocketAddr;
 
@@ -16,16 +16,19 @@ use tokio::net::lookup_host;
 
 use crate::config::{ConfigError, Endpoint, InitialCluster, ServerConfig};
 
-/// Schemes, and the services of the members that are reached by them.
+/// The URL schemes and the SRV service name for each.
 const SERVICES: [(&str, &str); 2] = [("https", "etcd-server-ssl"), ("http", "etcd-server")];
 
-/// Looks up the hosts and ports of a service in a domain's records. The error is a text for people.
+/// Looks up the hosts and ports of a service in a domain's SRV records. The error is a
+/// human-readable message.
 pub type FindServers =
     fn(service: String, domain: String) -> BoxFuture<'static, Result<Vec<(String, u16)>, String>>;
 
-/// Makes `config` name the members that the domain names. Does nothing when no domain is given.
+/// Sets the initial cluster in `config` from the domain's SRV records. Does nothing if no domain is
+/// configured.
 ///
-/// *Errors*: etcd's texts, also where a name server does not answer; nothing has been touched.
+/// *Errors*: etcd's messages, including when a name server does not respond. `config` is then
+/// unchanged.
 pub async fn discover_by_domain(
     config: &mut ServerConfig,
     find_servers: FindServers,
@@ -66,10 +69,10 @@ pub async fn discover_by_domain(
     Ok(())
 }
 
-/// The members found so far, as `--initial-cluster` has them.
+/// The state of an SRV lookup: the members found so far, in `--initial-cluster` format.
 struct SrvSearch {
     own_name: String,
-    /// Where this member is reached, and as what it advertises that.
+    /// This member's resolved peer addresses, each with the advertised URL that it came from.
     own_addresses: Vec<(SocketAddr, Endpoint)>,
     has_own: bool,
     found: Vec<String>,
@@ -86,7 +89,7 @@ impl SrvSearch {
         Ok(SrvSearch { own_name, own_addresses, has_own: false, found: Vec::new() })
     }
 
-    /// Takes the servers for members, and gives how many there are.
+    /// Adds the servers as members and returns how many were added.
     async fn members(
         &mut self,
         scheme: &str,
@@ -106,7 +109,8 @@ impl SrvSearch {
         }
     }
 
-    /// This member's own name, or a number in the place of another's, which does not matter here.
+    /// Returns this member's name if the server is this member. Other members get a number as a
+    /// placeholder name, since their names do not matter here.
     async fn name_of(&mut self, host: &str, port: u16, scheme: &str) -> Result<String, String> {
         let addresses = addresses(host, port).await?;
         let own = self.own_addresses.iter().find(|(address, _)| addresses.contains(address));
@@ -117,7 +121,7 @@ impl SrvSearch {
             self.has_own = true;
             return Ok(self.own_name.clone());
         }
-        // Each is another member, so none may have the name of this one.
+        // The placeholder name must differ from this member's own name.
         let number = self.found.len();
         let is_taken = self.own_name == number.to_string();
         Ok(if is_taken { format!("{number}-other") } else { number.to_string() })

@@ -1,15 +1,15 @@
-//! Founding members find each other through another store: `--discovery-token` and
-//! `--discovery-endpoints`.
+//! v3 discovery, in which the initial members find each other through another store
+//! (`--discovery-token` and `--discovery-endpoints`).
 //!
 //! ```text
-//! /_etcd/registry/<token>/_config/size        how many members found the cluster
+//! /_etcd/registry/<token>/_config/size        the number of initial members
 //! /_etcd/registry/<token>/members/<member id> <name>=<peer url>[,<name>=<peer url>…]
 //! ```
 //!
-//! Invariants: the members are those that registered first, as many as the size says, in the order
-//! of their first registration; any other member does not start; registering again
-//! changes nothing. *Source*: etcd's v3 discovery: keys, order, texts; members of both found one
-//! cluster. Must not know: consensus, this member's own store.
+//! Invariants: the cluster consists of the first `size` members to register, in order of first
+//! registration; any other member fails to start; registering again changes nothing. *Source*:
+//! etcd's v3 discovery, for the keys, order and messages; etcd and Engram members can use the same
+//! registry. Must not know: consensus, this member's own store.
 
 mod client;
 mod domain;
@@ -28,34 +28,34 @@ const REGISTRY: &str = "/_etcd/registry";
 /// The retry delay stops growing after this many failures. *Source*: etcd.
 const DOUBLINGS_MAX: u32 = 8;
 
-/// Why the members could not be found. Nothing of this member has begun.
+/// The reason why discovery failed. The member has not started at this point.
 #[derive(Debug, thiserror::Error)]
 pub enum DiscoveryError {
-    /// The store does not say how many members there are.
+    /// The discovery service has no cluster size for this token.
     #[error("discovery: size key not found")]
     SizeNotFound,
     /// The cluster size in the discovery store is not a valid number.
     #[error("discovery: size key is bad")]
     BadSize,
-    /// All members were there before this one.
+    /// The expected number of members registered before this member.
     #[error("discovery: cluster is full")]
     Full,
     /// A member registered an invalid list of URLs.
     #[error("discovery: invalid peer URL")]
     InvalidUrl,
-    /// Two members registered one URL.
+    /// Two members registered the same URL.
     #[error("discovery cluster {0} has duplicate url")]
     DuplicateUrl(String),
-    /// The settings cannot be used, for instance a certificate.
+    /// The discovery settings are unusable, for example because of an invalid certificate.
     #[error("{0}")]
     Unusable(String),
 }
 
-/// Registers this member and waits for the others; `config` then names them all. Does nothing when
-/// no discovery is wanted.
+/// Registers this member, waits for the other members, and stores the full list in `config`. Does
+/// nothing if discovery is not configured.
 ///
-/// *Errors*: see [`DiscoveryError`]; trying again does not help. A store that cannot be reached is
-/// tried without end, with pauses. *Cancellation*: the registration may have been made.
+/// *Errors*: see [`DiscoveryError`]; retrying does not help. An unreachable discovery service is
+/// retried indefinitely with backoff. *Cancellation*: the member may already be registered.
 pub async fn discover(config: &mut ServerConfig) -> Result<(), DiscoveryError> {
     let Some(settings) = config.discovery.clone() else { return Ok(()) };
     if config.initial_cluster_state != ClusterState::New {
@@ -83,7 +83,7 @@ pub async fn discover(config: &mut ServerConfig) -> Result<(), DiscoveryError> {
     Ok(())
 }
 
-/// One member on its way into a cluster.
+/// The state of this member while it registers with the discovery service.
 struct JoiningMember {
     client: DiscoveryClient,
     size_key: String,
@@ -92,7 +92,7 @@ struct JoiningMember {
     failures: u32,
 }
 
-/// Those that have registered, in the order in which they did.
+/// The registered members, in order of registration.
 struct RegisteredMembers {
     rows: Vec<KeyValue>,
     revision: i64,
@@ -100,7 +100,8 @@ struct RegisteredMembers {
 }
 
 impl RegisteredMembers {
-    /// Whether a key is among the members, or would be if it registered now.
+    /// Returns whether a key is among the first `size` registrations, or would be if it registered
+    /// now.
     fn has_room_for(&self, key: &str) -> bool {
         let place = self.rows.iter().position(|row| row.key == key.as_bytes());
         place.unwrap_or(self.rows.len()) < self.size
@@ -152,7 +153,7 @@ impl JoiningMember {
         }
     }
 
-    /// Asks until the store answers.
+    /// Fetches the registered members, retrying until the discovery service responds.
     async fn registered(&mut self) -> Result<RegisteredMembers, DiscoveryError> {
         loop {
             match self.ask().await {

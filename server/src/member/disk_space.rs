@@ -1,8 +1,9 @@
-//! Watches the free space of the member's volumes, and raises NOSPACE while a reserve is left.
+//! Monitors the free space on the member's volumes, and raises the NOSPACE alarm while a reserve is
+//! still free.
 //!
 //! The reserve lets the member flush its state, start a log segment and restart, so that an
-//! operator can still delete and compact. The alarm goes through the log, like the quota's.
-//! Must not know: paths, or how a volume is measured.
+//! operator can still delete and compact. The alarm is replicated through the Raft log, like the
+//! quota alarm. Must not know: paths, or how a volume is measured.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -17,19 +18,20 @@ use super::Member;
 use super::tasks::{every, tick};
 
 const MEASURE_INTERVAL: Duration = Duration::from_millis(250);
-/// *Units*: bytes for one flush of the state (at most 40 MiB) and one log segment (16 MiB).
+/// The default disk reserve. *Units*: bytes, enough for one flush of the state (at most 40 MiB) and
+/// one log segment (16 MiB).
 const RESERVE_BYTES_DEFAULT: u64 = 64 << 20;
-/// A put is written to the log and to the state.
+/// The number of times a put is stored on disk: once in the log and once in the state.
 const COPIES_ON_DISK: u64 = 2;
 const ADVICE: &str = "enlarge the volume, or delete keys, compact and defragment; then run \
     `engram ctl alarm disarm`";
 
-/// The size of a file system.
+/// The total and available space of a file system.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct VolumeSpace {
-    /// *Units*: bytes; 0 if the file system does not report its size.
+    /// The total size. *Units*: bytes; 0 if the file system does not report its size.
     pub size_bytes: u64,
-    /// *Units*: bytes that an unprivileged process can still write.
+    /// The space that an unprivileged process can still write. *Units*: bytes.
     pub available_bytes: u64,
 }
 
@@ -38,14 +40,16 @@ pub struct VolumeSpace {
 pub(crate) struct VolumeStatus {
     pub(crate) space: VolumeSpace,
     pub(crate) reserve_bytes: u64,
-    /// The total of put bytes at which the reserve is reached, by this measurement.
+    /// The value of the cumulative put-bytes counter at which the reserve is reached, according to
+    /// this measurement.
     put_bytes_max: u64,
 }
 
 impl VolumeStatus {
     fn new(space: VolumeSpace, flag: i64, put_bytes: u64) -> Self {
         let reserve_bytes = match u64::try_from(flag) {
-            // On a small volume, the segments of the log alone would reach the full reserve.
+            // Cap the reserve on a small volume, where the log segments alone would otherwise reach
+            // it.
             Ok(0) => RESERVE_BYTES_DEFAULT.min(space.size_bytes / 5),
             Ok(bytes) if space.size_bytes > 0 => bytes,
             _ => 0,
@@ -64,11 +68,11 @@ impl VolumeStatus {
     }
 }
 
-/// The volumes of a member, by name.
+/// The latest measurements of a member's volumes, by name.
 #[derive(Debug)]
 pub(crate) struct Volumes {
     statuses: Mutex<BTreeMap<&'static str, VolumeStatus>>,
-    /// The lowest `put_bytes_max`, which each write reads without a lock.
+    /// The lowest `put_bytes_max` of all volumes, which each write reads without a lock.
     put_bytes_max: AtomicU64,
 }
 
@@ -102,8 +106,8 @@ impl Member {
         tokio::spawn(monitor(Arc::clone(self), name, Arc::new(measure)));
     }
 
-    /// Whether a write would use the reserve. The puts since the last measurement count, because a
-    /// fast client writes more than the reserve between two measurements.
+    /// Returns whether a write would use the reserve. Puts since the last measurement are included,
+    /// because a fast client can write more than the reserve between two measurements.
     pub(crate) fn would_fill_disk(&self, cost_bytes: u64) -> bool {
         let put_bytes = self.reader().operation_counts().put_bytes;
         put_bytes + cost_bytes > self.volumes.put_bytes_max.load(Ordering::Relaxed)
@@ -141,7 +145,8 @@ async fn monitor(member: Arc<Member>, volume: &'static str, measure: Measure) {
         let put_bytes = member.reader().operation_counts().put_bytes;
         let status = space.ok().map(|space| VolumeStatus::new(space, flag, put_bytes));
         let was_low = member.volumes.update(volume, status).is_some_and(|status| status.is_low());
-        // No compaction frees the log that is kept for lagging followers, so that goes first.
+        // Shorten the Raft log first, because compaction does not free the entries that are kept
+        // for lagging followers.
         let is_tight = member.volumes.statuses().values().any(VolumeStatus::is_tight);
         member.consensus().set_disk_low(is_tight);
         if !status.is_some_and(|status| status.is_low()) {
@@ -164,7 +169,8 @@ mod tests {
 
     #[test]
     fn the_reserve_follows_the_flag_and_the_size_of_the_volume() {
-        // Size and free space in MiB, the flag, and whether the space is low.
+        // Each case has the volume size and free space in MiB, the flag's value, and whether the
+        // space counts as low.
         let rows = [
             (100_000, 65, 0, false),
             (100_000, 63, 0, true),

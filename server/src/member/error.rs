@@ -8,16 +8,16 @@ use proto::status::EtcdError;
 use raft::{ProposeError, ReadIndexError, TransferError};
 use store::{ApplyError, ReadError, StorageError};
 
-/// Why a request has no answer.
+/// The reason why a request failed.
 #[derive(Debug, thiserror::Error)]
 pub enum ServeError {
-    /// A row of etcd's table.
+    /// An error from etcd's error table.
     #[error("{0}")]
     Etcd(EtcdError),
     /// An etcd error that is not in its error table: clients get it as UNKNOWN.
     #[error("{0}")]
     Unknown(&'static str),
-    /// The call or one of its options is not offered.
+    /// The call or one of its options is not implemented.
     #[error("{0}")]
     Unimplemented(&'static str),
     /// The member's storage failed; the member stops.

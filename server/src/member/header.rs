@@ -6,7 +6,8 @@ use store::Revision;
 use super::Member;
 
 impl Member {
-    /// A header at a revision. *Source*: etcd: the operation's revision, else the current one.
+    /// Returns a response header with the given revision, or with the current revision if it is 0.
+    /// *Source*: etcd.
     pub(crate) fn header_at(&self, revision: Revision) -> ResponseHeader {
         let revision = match revision {
             Revision(0) => self.reader().revision(),
@@ -15,12 +16,13 @@ impl Member {
         ResponseHeader { revision: revision.0, ..self.header_without_revision() }
     }
 
-    /// A header at the current revision.
+    /// Returns a response header with the current revision.
     pub(crate) fn header(&self) -> ResponseHeader {
         self.header_at(Revision(0))
     }
 
-    /// Compat: etcd leaves the revision out of the answers about members.
+    /// Returns a response header with revision 0. Compat: etcd omits the revision from responses to
+    /// membership requests.
     pub(crate) fn header_without_revision(&self) -> ResponseHeader {
         let ids = self.ids();
         ResponseHeader {
@@ -31,7 +33,7 @@ impl Member {
         }
     }
 
-    /// Fills the ids into a header that carries a revision only.
+    /// Adds the cluster ID, member ID and term to a header that has only a revision.
     pub(crate) fn fill(&self, header: &mut Option<ResponseHeader>) {
         let revision = header.as_ref().map_or(0, |header| header.revision);
         *header = Some(self.header_at(Revision(revision)));

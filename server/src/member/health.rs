@@ -13,21 +13,23 @@ use parking_lot::Mutex;
 use super::Member;
 use super::tasks::{every, tick};
 
-/// The next step for a member whose files are damaged.
+/// The advice for the operator of a member whose files are damaged.
 pub const DAMAGE_ADVICE: &str = "replace this member (`engram ctl member replace`); if it is the \
     only member, restore a snapshot";
 const STALL_ADVICE: &str = "check the disk, and do not restart other members until it recovers";
 
 const CHECK_INTERVAL: Duration = Duration::from_millis(250);
-/// A sync of the log hangs after this time, or after five election timeouts if that is longer.
+/// A sync of the Raft log counts as stalled after this time, or after five election timeouts if
+/// that is longer.
 const LOG_STALL_MIN: Duration = Duration::from_secs(5);
-/// A write or flush of the state hangs after this time. It may write many megabytes.
+/// A write or flush of the state counts as stalled after this time. The limit is high because a
+/// flush may write many megabytes.
 const STATE_STALL: Duration = Duration::from_secs(60);
 
 /// The faults of a member that the store does not record itself.
 #[derive(Debug, Default)]
 pub(crate) struct StorageHealth {
-    /// The operation that hangs.
+    /// A description of the stalled disk operation, if there is one.
     stall: Mutex<Option<&'static str>>,
     defragmentations: AtomicUsize,
 }
@@ -75,7 +77,7 @@ pub(crate) async fn monitor_storage(member: Arc<Member>) {
 
         member.consensus().set_unfit_to_lead(stall.is_some() || damage.is_some());
         member.update_grpc_health();
-        // Order: last, because the log file may be on the disk that hangs.
+        // Order: logging comes last, because the log file may be on the stalled disk.
         match (previous, stall) {
             (None, Some(error)) => {
                 tracing::error!(
@@ -95,8 +97,8 @@ pub(crate) async fn monitor_storage(member: Arc<Member>) {
     }
 }
 
-/// Measures how long disk operations wait, in checks of this process. Time in which the process
-/// did not run, on a paused or overloaded machine, is not held against the disk.
+/// Detects stalled disk operations. It counts waiting time in check intervals, so time in which the
+/// process did not run (on a paused or overloaded machine) is not blamed on the disk.
 struct StallDetector {
     log_limit: Duration,
     log: Duration,
@@ -111,8 +113,8 @@ impl StallDetector {
         Self { log_limit, log: zero, apply: zero, flush: zero, last_flush: None }
     }
 
-    /// Takes the ages of the running sync and apply, and the number of the running flush. Returns
-    /// the operation that hangs.
+    /// Takes the durations of the running log sync and apply, and the sequence number of the
+    /// running flush. Returns a description of the stalled operation, if any.
     fn check(
         &mut self,
         log: Duration,

@@ -1,5 +1,5 @@
-//! Sorts reads by size. All clients share a few serving threads, so a read that may be large runs
-//! on another thread. It waits only behind reads of its own class.
+//! Classifies reads by size. All clients share a few serving threads, so a read that may be large
+//! runs on another thread. It waits only behind reads of its own class.
 //!
 //! Must not know: how a read is done.
 
@@ -48,12 +48,12 @@ impl ListQueues {
     }
 }
 
-/// How many keys a request may return.
+/// An estimate of the number of keys that a request may return.
 #[derive(Default)]
 struct ReadSize {
-    /// Single keys, and the limits of pages.
+    /// The number of single-key reads plus the page limits of paginated ranges.
     paged_keys: i64,
-    /// The keys that the index counts in all other ranges.
+    /// The number of keys in all unpaginated ranges, as counted by the index.
     unpaged_keys: i64,
 }
 

@@ -23,10 +23,10 @@ use super::Member;
 use super::error::ServeError;
 use crate::config::Endpoint;
 
-/// How long a member waits before it asks for the leader again. *Source*: etcd.
+/// The delay before a member retries forwarding a request to the leader. *Source*: etcd.
 const ASK_AGAIN: Duration = Duration::from_millis(50);
 
-/// Why nothing was changed.
+/// The reason why a membership change was not made.
 enum NotDone {
     /// This member is not the leader (any more); another member may be.
     NotLeading,
@@ -48,8 +48,8 @@ impl From<MembershipError> for NotDone {
     }
 }
 
-/// All members: ids and peer URLs from the membership, names and client URLs from what they said of
-/// themselves. In the order of their ids, as etcd's.
+/// Lists all members, ordered by ID as in etcd. IDs and peer URLs come from the Raft membership;
+/// names and client URLs come from the attributes that each member published.
 pub(crate) fn list(member: &Member) -> Vec<pb::Member> {
     let mut said = said(member);
     let members = member.consensus().members().into_iter().map(|known| {
@@ -65,9 +65,10 @@ pub(crate) fn list(member: &Member) -> Vec<pb::Member> {
     members.collect()
 }
 
-/// The name that `--initial-cluster` gives a founding member; empty for all others.
+/// Returns the name that `--initial-cluster` gives a founding member, or an empty string for other
+/// members.
 ///
-/// Compat: etcd lists founders by name before they have started.
+/// Compat: etcd lists founding members by name before they have started.
 fn founder_name(member: &Member, id: MemberId) -> String {
     let config = member.config();
     let founder = config.initial_cluster.members.iter().find(|founder| {
@@ -81,11 +82,12 @@ fn said(member: &Member) -> HashMap<u64, MemberAttributes> {
     member.reader().members().into_iter().map(|said| (said.member_id, said)).collect()
 }
 
-/// Makes a change, here or at the leader, and answers as the leader did; headers are the caller's.
+/// Makes a membership change, locally or through the leader, and returns the leader's response. The
+/// caller fills in the header.
 ///
-/// *Errors*: etcd's; of these only the timeouts leave the outcome open.
+/// *Errors*: etcd's errors; only after a timeout is the outcome unknown.
 pub(crate) async fn change(member: &Member, question: Question) -> Result<Answered, ServeError> {
-    // Whether a leader may be making the change right now.
+    // Whether a leader may be processing the change at this moment.
     let is_in_hand = AtomicBool::new(false);
     let asked = async {
         loop {
@@ -112,7 +114,8 @@ pub(crate) async fn change(member: &Member, question: Question) -> Result<Answer
     }
 }
 
-/// Asks the leader once; `None` when certainly nothing was done and it may be tried again.
+/// Forwards a change to the leader once. Returns `None` if the change was certainly not made and
+/// may be retried.
 async fn ask(member: &Member, question: Question) -> Result<Option<Answered>, ServeError> {
     let response = match member.consensus().ask_leader(question).await {
         Ok(AskLeaderResponse { response, .. }) => response,
@@ -142,7 +145,7 @@ pub(crate) async fn answer(member: &Member, question: &Question) -> AskLeaderRes
     AskLeaderResponse { log_id, response: Some(response) }
 }
 
-/// Checks and makes a change on the leader.
+/// Validates and applies a membership change on the leader.
 async fn decide(member: &Member, question: &Question) -> Result<(LogId, Answered), NotDone> {
     match question {
         Question::MemberAdd(request) => add(member, request).await,
@@ -213,7 +216,7 @@ async fn remove(member: &Member, id: MemberId) -> Result<LogId, NotDone> {
 
 async fn promote(member: &Member, id: MemberId) -> Result<LogId, NotDone> {
     let change = MemberChange::Promote { id };
-    // Compat: how far the learner is comes before how many are started.
+    // Compat: the learner's progress is checked before the number of started members.
     member.consensus().check_change(&change).await?;
     check_started(member, FutureVoters::WithPromoted)?;
     make(member, change).await
@@ -224,7 +227,7 @@ async fn make(member: &Member, change: MemberChange) -> Result<LogId, NotDone> {
     Ok(LogId { term: at.term, index: at.index })
 }
 
-/// Which voters there will be.
+/// The set of voters after a membership change.
 #[derive(Clone, Copy)]
 enum FutureVoters {
     WithOneMore,
@@ -232,16 +235,18 @@ enum FutureVoters {
     Without(MemberId),
 }
 
-/// The current voters.
+/// Returns the IDs of the current voters.
 fn votes(member: &Member) -> Vec<u64> {
     let members = member.consensus().members().into_iter();
     members.filter(|m| !m.is_learner && !m.is_pending).map(|m| m.id.0).collect()
 }
 
-/// Most of the voters after the change must be started: they have said their name.
+/// Checks that a majority of the voters after the change have started, which means that they have
+/// published their name.
 ///
-/// *Source*: etcd's strict reconfiguration check. A member that goes leaves those behind whose vote
-/// counts; one that comes is counted beside all that the list shows as voters.
+/// *Source*: etcd's strict reconfiguration check. A removal counts only the remaining effective
+/// voters. An addition or promotion counts the new voter plus all members listed as voters,
+/// including pending ones.
 fn check_started(member: &Member, after: FutureVoters) -> Result<(), EtcdError> {
     if !member.config().strict_reconfig_check {
         return Ok(());
@@ -259,7 +264,7 @@ fn check_started(member: &Member, after: FutureVoters) -> Result<(), EtcdError> 
     };
     let started = voters.iter().filter(is_started).count();
     let (voters, started) = match after {
-        // One member alone may always add a second.
+        // A single-member cluster may always add a second member.
         FutureVoters::WithOneMore if (voters.len(), started) == (1, 1) => return Ok(()),
         FutureVoters::WithOneMore => (voters.len() + 1, started),
         FutureVoters::WithPromoted => (voters.len() + 1, started + 1),
@@ -268,9 +273,9 @@ fn check_started(member: &Member, after: FutureVoters) -> Result<(), EtcdError> 
     if started > voters / 2 { Ok(()) } else { Err(EtcdError::MemberNotEnoughStarted) }
 }
 
-/// Peer URLs as they are kept: read, trimmed and sorted.
+/// Parses, trims and sorts peer URLs into their stored form.
 ///
-/// *Errors*: `MemberBadUrls`, also for none.
+/// *Errors*: `MemberBadUrls` if a URL is invalid or the list is empty.
 pub(crate) fn read_peer_urls(given: &[String]) -> Result<Vec<String>, EtcdError> {
     let read = given.iter().map(|url| Endpoint::read(url)).collect::<Result<Vec<_>, _>>();
     let mut urls = read.map_err(|_| EtcdError::MemberBadUrls)?;

@@ -1,8 +1,8 @@
-//! One member: joins consensus, state, watches and lease expiry.
+//! A cluster member, which ties together consensus, state, watches and lease expiry.
 //!
-//! Invariants: what is published to watchers is what was applied, in that order; a proposal's
-//! answer follows the publishing of its events; everything ends when `stop` is called.
-//! Must not know: gRPC and HTTP, files, sockets.
+//! Invariants: watchers receive exactly the applied events, in order; a proposal returns only after
+//! its events are published; all tasks end when `stop` is called. Must not know: gRPC and HTTP,
+//! files, sockets.
 
 pub(crate) mod auth;
 mod certificates;
@@ -56,32 +56,32 @@ use quota::cost_bytes;
 use traffic::Traffic;
 use tuning::Tuning;
 
-/// The ids in every answer's header.
+/// The IDs in the header of every response.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Ids {
-    /// The cluster's.
+    /// The ID of the cluster.
     pub cluster_id: u64,
-    /// This member's.
+    /// The ID of this member.
     pub member_id: u64,
 }
 
-/// What the composition root hands over.
+/// The dependencies that the caller provides to start a member.
 pub struct MemberParts {
-    /// Engines, log files and the way to the peers.
+    /// The storage engines for the state.
     pub engines: Arc<dyn store::engine::Engines>,
-    /// The files of the log.
+    /// The files of the Raft log.
     pub log_files: Arc<dyn raft::log::LogFiles>,
-    /// A directory for snapshots under way, on the engines' file system.
+    /// A directory for snapshots in progress, on the same file system as the engines.
     pub snapshot_dir: PathBuf,
-    /// The way to the peers.
+    /// The transport to the other members.
     pub transport: Arc<dyn raft::Transport>,
-    /// Where consensus runs.
+    /// The runtime on which consensus runs.
     pub runtime: raft::RuntimeChoice,
-    /// The clock of leases and compaction.
+    /// The clock for lease expiry and auto-compaction.
     pub clock: Arc<dyn Clock>,
-    /// Where all randomness of this member comes from.
+    /// The seed for all randomness of this member.
     pub seed: u64,
-    /// What no flag sets.
+    /// Internal settings that have no command-line flag.
     pub tuning: Tuning,
     /// An optional wrapper around the publisher; only the simulation sets it.
     pub publisher_wrapper: Option<PublisherWrapper>,
@@ -91,7 +91,7 @@ pub struct MemberParts {
 pub type PublisherWrapper =
     Box<dyn FnOnce(Arc<dyn raft::Publisher>) -> Arc<dyn raft::Publisher> + Send>;
 
-/// One running member.
+/// A running cluster member.
 pub struct Member {
     config: ServerConfig,
     ids: Ids,
@@ -104,7 +104,7 @@ pub struct Member {
     peers: Arc<PeerMeters>,
     traffic: Arc<Traffic>,
     list_queues: ListQueues,
-    /// Limits the snapshots that are sent to clients at a time.
+    /// Limits the number of snapshots that are sent to clients concurrently.
     pub(crate) snapshot_slots: Arc<Semaphore>,
     pub(crate) health: StorageHealth,
     pub(crate) volumes: Volumes,
@@ -113,7 +113,7 @@ pub struct Member {
     /// Whether everything runs on one thread, as in a simulation.
     in_place: bool,
     auth: Auth,
-    /// None unless an operator wants them.
+    /// The exporter of tracing spans. `None` unless the operator enabled tracing.
     spans: Option<Spans>,
     stop: channel::Sender<bool>,
     /// The status of gRPC's health service; see `health`.
@@ -122,17 +122,17 @@ pub struct Member {
     pub(crate) leaderless: channel::Sender<bool>,
 }
 
-/// An applied command.
+/// The result of an applied command.
 pub(crate) struct CommandReply {
     pub(crate) response: Response,
     pub(crate) revision: Revision,
 }
 
 impl Member {
-    /// Starts the consensus of a member and its tasks on the current runtime.
+    /// Starts a member's consensus and background tasks on the current runtime.
     ///
     /// *Durability*: on return the member takes part in the cluster; it may not know a leader yet.
-    /// *Errors*: those of the consensus' start; nothing runs then.
+    /// *Errors*: consensus failed to start; nothing is left running.
     pub async fn start(
         config: ServerConfig,
         parts: MemberParts,
@@ -232,9 +232,10 @@ impl Member {
         }
     }
 
-    /// Ends the streams, finishes the calls in flight, hands leadership over and stops.
+    /// Stops the member gracefully: ends the streams, finishes the calls in flight and transfers
+    /// leadership.
     ///
-    /// *Durability*: everything acknowledged stays.
+    /// *Durability*: all acknowledged writes are preserved.
     pub async fn stop(&self) {
         if *self.stop.borrow() {
             return;
@@ -243,7 +244,7 @@ impl Member {
         if self.stop.send_replace(true) {
             return;
         }
-        // Order: the calls in flight need consensus.
+        // Order: drain before stopping consensus, because the calls in flight need it.
         self.traffic.drained().await;
         self.consensus.shutdown().await;
         if let Some(spans) = &self.spans {
@@ -251,44 +252,44 @@ impl Member {
         }
     }
 
-    /// Stops without notifying peers or clients, like a killed process. *Durability*: what is on
-    /// the disks by then.
+    /// Stops without notifying peers or clients, like a killed process. *Durability*: only data
+    /// that is already on disk is preserved.
     pub async fn kill(&self) {
         self.stop.send_replace(true);
         self.consensus.kill().await;
     }
 
-    /// A receiver that turns true when the member stops.
+    /// Returns a receiver whose value becomes true when the member stops.
     pub(crate) fn stopped(&self) -> channel::Receiver<bool> {
         self.stop.subscribe()
     }
 
-    /// The member's configuration.
+    /// Returns the member's configuration.
     pub fn config(&self) -> &ServerConfig {
         &self.config
     }
 
-    /// The ids in every header.
+    /// Returns the cluster ID and the member ID.
     pub fn ids(&self) -> Ids {
         self.ids
     }
 
-    /// The consensus this member takes part in.
+    /// Returns this member's consensus layer.
     pub fn consensus(&self) -> &Consensus {
         &self.consensus
     }
 
-    /// The state as of the last applied batch.
+    /// Returns a reader for the state as of the last applied batch.
     pub fn reader(&self) -> &Reader {
         &self.reader
     }
 
-    /// Who leads, as far as this member can prove it.
+    /// Returns the current leader and term, as far as this member can confirm them.
     pub fn leadership(&self) -> Leadership {
         self.consensus.leadership()
     }
 
-    /// Whether this member only receives the log.
+    /// Returns whether this member is a learner, which receives the log but does not vote.
     pub fn is_learner(&self) -> bool {
         self.consensus.is_learner()
     }
@@ -305,12 +306,13 @@ impl Member {
         self.publishing.tokens()
     }
 
-    /// Changes whenever users, roles or the switch may have changed.
+    /// Returns a receiver that is notified whenever users, roles or the auth-enabled setting may
+    /// have changed.
     pub(crate) fn auth_changes(&self) -> channel::Receiver<u64> {
         self.publishing.auth_changes()
     }
 
-    /// The exporter of spans; `None` if tracing is off.
+    /// Returns the exporter of tracing spans, or `None` if tracing is off.
     pub(crate) fn spans(&self) -> Option<&Spans> {
         self.spans.as_ref()
     }
@@ -331,17 +333,17 @@ impl Member {
         &self.traffic
     }
 
-    /// What went to the other members and came from them.
+    /// Returns the counters of traffic sent to and received from other members.
     pub(crate) fn peer_meters(&self) -> &PeerMeters {
         &self.peers
     }
 
-    /// The handler for peer calls, with traffic counting.
+    /// Returns the handler for peer calls, which also counts their traffic.
     pub fn peer_handler(&self) -> Arc<dyn raft::PeerHandler> {
         Arc::new(MeteredHandler::new(self.consensus.peer_handler(), Arc::clone(&self.peers)))
     }
 
-    /// What was applied on this member since its start.
+    /// Returns the counts of operations applied on this member since it started.
     pub(crate) fn applied_counts(&self) -> &AppliedCounts {
         self.publishing.counts()
     }
@@ -354,13 +356,13 @@ impl Member {
         LeaseId(self.numbers.next_positive())
     }
 
-    /// An unpredictable number.
+    /// Returns an unpredictable positive number.
     pub(crate) fn new_nonce(&self) -> i64 {
         self.numbers.next_positive()
     }
 
-    /// The period of progress notifications of one stream.
-    /// Compat: etcd jitters it by up to a tenth, so that streams do not beat together.
+    /// Returns the progress notification interval for a watch stream. Compat: etcd adds up to 10%
+    /// of jitter, so that streams do not all fire at once.
     pub(crate) fn progress_period(&self) -> Duration {
         let period = self.config.watch_progress_interval.max(PROGRESS_PERIOD_MIN);
         let tenth = u64::try_from(period.as_millis() / 10).unwrap_or(u64::MAX).max(1);
@@ -378,10 +380,10 @@ impl Member {
         confirmed
     }
 
-    /// Proposes a command that its caller may make and waits until it is applied here.
+    /// Authorizes and proposes a command, and waits until this member has applied it.
     ///
-    /// *Errors*: those of [`Member::authorize`] and `RequestTooLarge` before anything happened; see
-    /// `ServeError` for the rest.
+    /// *Errors*: those of [`Member::authorize`] and `RequestTooLarge` mean that nothing was
+    /// proposed; see `ServeError` for the rest.
     pub(crate) async fn propose(
         &self,
         caller: &Caller,
@@ -422,12 +424,12 @@ impl Member {
         Err(EtcdError::NoSpace.into())
     }
 
-    /// Whether this alarm is raised for a member.
+    /// Returns whether an alarm of this type is active for a member.
     pub(crate) fn has_alarm(&self, member_id: u64, kind: AlarmType) -> bool {
         self.reader.alarms().contains(&AlarmMember { member_id, alarm: kind as i32 })
     }
 
-    /// Raises an alarm for a member, through the log.
+    /// Raises an alarm for a member by proposing it to the Raft log.
     pub(crate) async fn raise(&self, member_id: u64, kind: AlarmType) -> Result<(), ServeError> {
         let alarm = kind as i32;
         let action = AlarmAction::Activate as i32;
@@ -435,7 +437,8 @@ impl Member {
         self.propose_fenced(command::Request::Alarm(request), 0).await.map(drop)
     }
 
-    /// Proposes a command of this member's own that takes effect only in this term; 0: in any.
+    /// Proposes an internal command that takes effect only in `fence_term`, or in any term if that
+    /// is 0.
     pub(crate) async fn propose_fenced(
         &self,
         request: command::Request,
@@ -444,7 +447,8 @@ impl Member {
         self.propose_as(&CallerIdentity::default(), request, fence_term).await
     }
 
-    /// The one place where commands get their header; a follower hands it on as it is.
+    /// Proposes a command on behalf of `identity`. This is the only place that sets a command's
+    /// header; a follower forwards it unchanged.
     pub(crate) async fn propose_as(
         &self,
         identity: &CallerIdentity,
@@ -452,7 +456,8 @@ impl Member {
         fence_term: u64,
     ) -> Result<CommandReply, ServeError> {
         let mut command = Command { header: None, request: Some(request) };
-        // Compat: etcd's own header counts, ours does not: the limit is the same byte.
+        // Compat: count the size of etcd's header instead of Engram's, so that the size limit is
+        // exactly etcd's.
         if command.encoded_len() + RAFT_HEADER_BYTES > self.config.max_request_bytes {
             return Err(EtcdError::RequestTooLarge.into());
         }
@@ -469,7 +474,7 @@ impl Member {
         Ok(CommandReply { response: outcome.result?, revision: outcome.revision })
     }
 
-    /// Answers a range whose shape was checked, if its caller may read it.
+    /// Authorizes and executes a range request that has already been validated.
     pub(crate) async fn range(
         &self,
         caller: &Caller,
@@ -479,7 +484,8 @@ impl Member {
         if !request.serializable {
             self.read_index().await?;
         }
-        // Order: a grant or its end that was acknowledged before this read is seen by it.
+        // Order: authorize after the read index, so that permission changes acknowledged before
+        // this read apply to it.
         let identity = self.authorize(caller, Call::Range(&request)).await?;
         let answer = if let Some(queue) = self.list_queues.for_range(&self.reader, &request) {
             let _slot = queue.acquire().await.map_err(|_| EtcdError::Stopped)?;
@@ -492,7 +498,7 @@ impl Member {
         Ok(answer)
     }
 
-    /// Answers a transaction that only reads, if its caller may read all of it.
+    /// Executes a read-only transaction, if the caller may read all of its keys.
     pub(crate) async fn read_txn(
         &self,
         caller: &Caller,
@@ -534,7 +540,8 @@ impl Member {
         }
     }
 
-    /// Waits until the rows that a compaction superseded are gone from this member.
+    /// Waits until this member has physically deleted the key versions that a compaction made
+    /// obsolete.
     pub(crate) async fn wait_physically_compacted(
         &self,
         revision: Revision,
@@ -551,11 +558,11 @@ impl Member {
     }
 }
 
-/// *Source*: etcd.
+/// The minimum interval between watch progress notifications. *Source*: etcd.
 const PROGRESS_PERIOD_MIN: Duration = Duration::from_millis(100);
 
-/// What etcd's envelope adds to a request beyond ours, so that the same request is the first one
-/// that is too large. Compat: etcd measures its marshalled `InternalRaftRequest`.
+/// The bytes that etcd's envelope adds to a request beyond Engram's encoding, so that both reject
+/// requests from the same size on. Compat: etcd measures its marshalled `InternalRaftRequest`.
 const RAFT_HEADER_BYTES: usize = 13;
 
 fn raft_config(config: &ServerConfig, tuning: &Tuning, seed: u64) -> raft::MemberConfig {

@@ -24,7 +24,8 @@ use crate::metrics::counts::AppliedCounts;
 pub(crate) struct MemberPublisher {
     hub: OnceLock<Hub>,
     opening: Mutex<()>,
-    /// The newest revision of a published batch. Unlike the hub's, it is read without a lock.
+    /// The latest revision that was published. Unlike the watch hub's revision, it can be read
+    /// without a lock.
     published: AtomicI64,
     leases: LeaseExpiry,
     counts: AppliedCounts,
@@ -47,7 +48,7 @@ impl MemberPublisher {
         }
     }
 
-    /// What was applied so far.
+    /// Returns the counts of applied operations.
     pub(crate) fn counts(&self) -> &AppliedCounts {
         &self.counts
     }
@@ -60,27 +61,29 @@ impl MemberPublisher {
         assert!(self.hub.set(hub).is_ok(), "the hub is opened once");
     }
 
-    /// The hub. The member opens it before any caller can reach this.
+    /// Returns the watch hub. The member opens it before any caller can reach this method.
     pub(crate) fn hub(&self) -> &Hub {
         self.hub.get().expect("the hub is opened before the member is handed out")
     }
 
-    /// The deadlines of leases.
+    /// Returns the lease expiry state.
     pub(crate) fn leases(&self) -> &LeaseExpiry {
         &self.leases
     }
 
-    /// The tokens that this member remembers.
+    /// Returns the simple auth tokens that this member knows.
     pub(crate) fn tokens(&self) -> &SimpleTokens {
         &self.tokens
     }
 
-    /// Changes whenever users, roles or the switch may have changed.
+    /// Returns a receiver that is notified whenever users, roles or the auth-enabled setting may
+    /// have changed.
     pub(crate) fn auth_changes(&self) -> channel::Receiver<u64> {
         self.auth_changes.subscribe()
     }
 
-    /// Order: publish before reply. Watchers get a revision before its proposer does.
+    /// Asserts that the revision of a reply was already published. Order: watchers get a revision
+    /// before its proposer does.
     pub(crate) fn assert_published(&self, reply: Revision) {
         let published = self.published.load(Ordering::Acquire);
         assert!(reply.0 <= published, "reply at revision {reply}, but {published} is published");
@@ -95,7 +98,8 @@ impl MemberPublisher {
             return tell(hub);
         }
         let _not_opening = self.opening.lock();
-        // Not open even now: the hub will begin above this batch, which is already in the state.
+        // If the hub is still not open, it will start after this batch, which is already in the
+        // state.
         if let Some(hub) = self.hub.get() {
             tell(hub);
         }
@@ -114,7 +118,8 @@ impl raft::Publisher for MemberPublisher {
     }
 
     fn installed(&self, revision: Revision) {
-        // What ended tokens may be in the part of the log that was skipped.
+        // The log entries that the snapshot skipped may have invalidated tokens, so drop all of
+        // them.
         self.tokens.forget_all();
         self.auth_changed();
         self.with_hub(|hub| hub.installed(revision));
@@ -135,7 +140,7 @@ pub(crate) async fn scan_history(member: Arc<Member>) {
         if let Err(error) = step.await {
             tracing::warn!(%error, "failed to read history for watchers; their streams end");
         }
-        // In a simulation the step runs in place, and other tasks must get their turn.
+        // In a simulation the step runs on this thread, so yield to let other tasks run.
         tokio::task::yield_now().await;
     }
 }

@@ -1,16 +1,17 @@
-//! What a request adds to the state, for the quota.
+//! Estimates how many bytes a request adds to the state, for the quota check.
 //!
-//! Compat: etcd's costs; what writes no key costs nothing and is never refused.
+//! Compat: the costs are etcd's; a request that adds no key or lease costs nothing and is never
+//! rejected.
 
 use proto::etcdserverpb::{PutRequest, RequestOp, TxnRequest, request_op};
 use proto::log::command;
 
-/// What a key costs beside its bytes. *Source*: etcd.
+/// The quota cost of a key in addition to its key and value bytes. *Source*: etcd.
 const KEY_OVERHEAD_BYTES: u64 = 256;
-/// What a lease costs. *Source*: etcd.
+/// The quota cost of a lease. *Source*: etcd.
 const LEASE_BYTES: u64 = 64;
 
-/// The bytes that a request may add; 0 for one that only reads or removes.
+/// Returns the bytes that a request may add, or 0 if it only reads or deletes.
 pub(crate) fn cost_bytes(request: &command::Request) -> u64 {
     match request {
         command::Request::Put(put) => put_bytes(put),
@@ -24,7 +25,8 @@ fn put_bytes(put: &PutRequest) -> u64 {
     KEY_OVERHEAD_BYTES + (put.key.len() + put.value.len()) as u64
 }
 
-/// The dearer branch; which one is taken is not known yet.
+/// Returns the cost of a transaction's more expensive branch, because it is not yet known which
+/// branch will run.
 fn txn_bytes(txn: &TxnRequest) -> u64 {
     let branch = |operations: &[RequestOp]| operations.iter().map(operation_bytes).sum::<u64>();
     branch(&txn.success).max(branch(&txn.failure))

@@ -1,5 +1,5 @@
-//! The small tasks of a member: watching for leaders and compacting by itself.
-//! Each runs until the member stops.
+//! A member's small background tasks, such as leader monitoring and auto-compaction. Each runs
+//! until the member stops.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -21,7 +21,7 @@ use crate::clock::{Moment, since_1970};
 use crate::config::AutoCompaction;
 use crate::limits::NO_LEADER_TIMEOUTS_MAX;
 
-/// Waits for the next tick; `false` when the member stops first.
+/// Waits for the next tick. Returns `false` if the member stops first.
 pub(crate) async fn tick(
     ticks: &mut tokio::time::Interval,
     stopped: &mut channel::Receiver<bool>,
@@ -39,8 +39,8 @@ pub(crate) fn every(period: Duration) -> tokio::time::Interval {
     ticks
 }
 
-/// Counts election timeouts without a leader. Compat: etcd ends the streams that asked for a
-/// leader after three of them, because opening streams again costs more than a refused request.
+/// Counts election timeouts without a leader. Compat: etcd ends streams that require a leader only
+/// after three timeouts, because reopening streams costs more than a rejected request.
 pub(crate) async fn watch_for_leaders(member: Arc<Member>) {
     let mut ticks = every(member.config().election_timeout);
     let mut stopped = member.stopped();
@@ -55,8 +55,8 @@ pub(crate) async fn watch_for_leaders(member: Arc<Member>) {
     }
 }
 
-/// Announces through the log which member's state is corrupt. Only the leader receives all members'
-/// digests. A cleared alarm is raised again while the states still differ.
+/// Raises the CORRUPT alarm for each member whose state is corrupt. Only the leader receives all
+/// members' digests. A cleared alarm is raised again while the states still differ.
 ///
 /// Compat: etcd names member 0 when it is not known which state is right.
 pub(crate) async fn raise_corruption(member: Arc<Member>) {
@@ -87,7 +87,7 @@ pub(crate) async fn raise_corruption(member: Arc<Member>) {
     }
 }
 
-/// Measures how long each compaction takes to remove its rows.
+/// Measures how long each compaction takes to delete the obsolete key versions.
 pub(crate) async fn time_compactions(member: Arc<Member>) {
     let (counts, mut stopped) = (member.applied_counts(), member.stopped());
     loop {
@@ -104,7 +104,7 @@ pub(crate) async fn time_compactions(member: Arc<Member>) {
     }
 }
 
-/// Counts how often another leader was seen.
+/// Counts and logs leader changes.
 pub(crate) async fn count_leaders(member: Arc<Member>) {
     let mut changes = member.consensus().leadership_changes();
     let mut stopped = member.stopped();
@@ -123,7 +123,7 @@ pub(crate) async fn count_leaders(member: Arc<Member>) {
     }
 }
 
-/// Compat: the lines that raft writes in etcd.
+/// Logs a leader change. Compat: these are the lines that etcd's raft library logs.
 fn say_elected(member: &Member, before: Option<store::MemberId>, leader: Option<store::MemberId>) {
     let own = member.ids().member_id;
     let Some(leader) = leader.map(|leader| leader.0) else { return };
@@ -140,7 +140,7 @@ fn say_elected(member: &Member, before: Option<store::MemberId>, leader: Option<
     }
 }
 
-/// Drops old history as configured; only the leader does it.
+/// Runs auto-compaction as configured. Only the leader proposes compactions.
 pub(crate) async fn compact_by_itself(member: Arc<Member>) {
     let (period, mut plan) = match member.config().auto_compaction {
         AutoCompaction::Off => return,
@@ -176,12 +176,13 @@ pub(crate) async fn compact_by_itself(member: Arc<Member>) {
     }
 }
 
-/// However short the period, not more often than this.
+/// The minimum interval between auto-compaction checks, however short the retention period.
 const LOOK_MIN: Duration = Duration::from_millis(100);
 const HOUR: Duration = Duration::from_secs(3600);
-/// Compat: etcd looks every five minutes in the mode `revision`.
+/// The interval between auto-compaction checks in `revision` mode. Compat: etcd checks every five
+/// minutes.
 const REVISION_LOOK: Duration = Duration::from_secs(300);
-/// Compat: etcd takes ten samples per period.
+/// The number of revision samples per auto-compaction period. Compat: etcd takes ten.
 const SAMPLES_PER_PERIOD: u32 = 10;
 
 enum CompactionPlan {
@@ -205,7 +206,7 @@ impl CompactionPlan {
         Some(revision).filter(|revision| revision.0 > 0)
     }
 
-    /// What was due is done.
+    /// Records that the due compaction has completed.
     fn done(&mut self, now: Moment) {
         if let CompactionPlan::Periodic(samples) = self {
             samples.done(now);
@@ -213,10 +214,11 @@ impl CompactionPlan {
     }
 }
 
-/// Which revision was current one period ago.
+/// Samples of the current revision, used to find the revision that was current one retention period
+/// ago.
 ///
-/// *Source*: etcd's periodic compactor: nothing in the first period; then once per period, or once
-/// per hour when that is shorter.
+/// *Source*: etcd's periodic compactor: no compaction in the first period; then one per period, or
+/// one per hour if that is shorter.
 struct Samples {
     age: Duration,
     seen: VecDeque<Revision>,
@@ -229,7 +231,8 @@ impl Samples {
         Samples { age, seen: VecDeque::new(), last_done: now, wait: age }
     }
 
-    /// Called once per tick, of which `SAMPLES_PER_PERIOD` make a period (or an hour).
+    /// Records the current revision, and returns the revision to compact if a compaction is due.
+    /// Called `SAMPLES_PER_PERIOD` times per period (or per hour).
     fn due(&mut self, now: Moment, current: Revision) -> Option<Revision> {
         let oldest = self.seen.front().copied();
         self.seen.push_back(current);
@@ -255,7 +258,8 @@ mod tests {
         Moment(Duration::from_secs(s))
     }
 
-    /// Ticks ten times per period, a revision higher each time; when what was due.
+    /// Simulates ten ticks per period, with one new revision per tick. Returns the tick and the
+    /// revision of each compaction.
     fn run(age_s: u64, ticks: u64) -> Vec<(u64, i64)> {
         let mut samples = Samples::new(Duration::from_secs(age_s), at(0));
         let step = age_s.min(3600) / 10;
@@ -279,7 +283,8 @@ mod tests {
 
     #[test]
     fn long_periods_are_compacted_each_hour() {
-        // Two hours: the first time after both, then each hour, always two hours behind.
+        // With a retention of two hours, the first compaction runs after two hours. Later ones run
+        // hourly, always two hours behind.
         assert_eq!(run(7200, 45), [(20, 0), (30, 9), (40, 19)]);
     }
 

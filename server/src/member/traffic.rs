@@ -8,7 +8,7 @@ use crate::limits::DRAIN_MAX;
 /// The client connections that a member serves.
 #[derive(Debug, Default)]
 pub(crate) struct Traffic {
-    /// Each connection holds a receiver.
+    /// Counts the open connections, each of which holds a receiver of this channel.
     connections: watch::Sender<()>,
 }
 

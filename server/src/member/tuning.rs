@@ -1,5 +1,5 @@
-//! Sizes and times that no flag sets. A real member uses the defaults. The simulation draws other
-//! values, so that rare paths through the code are taken often.
+//! Sizes and intervals that have no command-line flag. A production member uses the defaults. The
+//! simulation picks other values, so that rare code paths run often.
 //!
 //! Invariant: where a flag sets the same limit, tuning can only lower it.
 
@@ -8,21 +8,21 @@ use std::time::Duration;
 use crate::config::ServerConfig;
 use crate::limits::{LEASE_CHECKPOINT_INTERVAL, REQUEST_OVERHEAD_BYTES};
 
-/// A queued watch response counts as at least this much of its stream's buffer. That bounds the
-/// time that it takes to empty the buffer.
+/// The minimum size that a queued watch response counts against its stream's buffer. This bounds
+/// the time needed to drain the buffer.
 const QUEUED_RESPONSE_BYTES_MIN: usize = 1024;
 
-/// See the module's page.
+/// A member's internal sizes and intervals that have no command-line flag.
 #[derive(Clone, Debug)]
 pub struct Tuning {
-    /// When the state is flushed and the log cut, except for the number of entries kept, which is a
-    /// flag's.
+    /// When the state is flushed and the log is truncated. The number of retained entries comes
+    /// from a flag instead.
     pub retention: raft::Retention,
-    /// Sizes of the log's files.
+    /// The size limits of the Raft log files.
     pub log_limits: raft::log::LogLimits,
-    /// Bounds of the watches.
+    /// The limits of the watch hub.
     pub watch_limits: watch::Limits,
-    /// How often the remaining time of a long lease is written into the log.
+    /// The interval between checkpoints of a long lease's remaining TTL.
     pub lease_checkpoint_interval: Duration,
 }
 

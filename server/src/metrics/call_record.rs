@@ -14,15 +14,15 @@ use proto::log::command::Request;
 
 use crate::log_text::escaped;
 
-/// The address of the client for which the JSON gateway makes a call. The gateway passes on nothing
-/// else of the connection, so that the client's certificate does not name a user.
+/// The address of the client on whose behalf the JSON gateway makes a call. The gateway forwards
+/// nothing else about the connection, so that the client's certificate cannot authenticate a user.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct GatewayClient(pub(crate) Option<SocketAddr>);
 
-/// The facts about a call, which are added as the call proceeds.
+/// The details of a call for the log, which are added as the call proceeds.
 #[derive(Debug, Default)]
 pub(crate) struct CallRecord {
-    /// `None` for a unix socket or a client in this process.
+    /// The client's address. `None` for a unix socket or a client in this process.
     remote: Option<SocketAddr>,
     pub(crate) request_bytes: AtomicU64,
     details: Mutex<Details>,
@@ -60,7 +60,7 @@ impl CallRecord {
         }
     }
 
-    /// Records the first keys that a transaction names.
+    /// Records the key range of a transaction's first comparison, or else of its first operation.
     pub(crate) fn set_txn(&self, txn: &TxnRequest) {
         if let Some(compare) = txn.compare.first() {
             return self.set_keys(&compare.key, &compare.range_end);

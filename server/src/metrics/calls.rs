@@ -1,6 +1,7 @@
-//! Counts of calls per RPC and code, with handles that are found once per path.
+//! Call metrics per RPC and status code. The counters of an RPC are found with a single lookup by
+//! path.
 //!
-//! Invariant: every series exists from the first scrape, at zero: dashboards subtract
+//! Invariant: every series exists from the first scrape, at zero, because dashboards subtract
 //! `grpc_server_handled_total` from `grpc_server_started_total`.
 
 use std::collections::HashMap;
@@ -14,7 +15,7 @@ use super::histogram::{
 use super::messages::MessageTotals;
 use crate::methods::{CallType, METHODS, Method, Service};
 
-/// gRPC's codes by number, as grpc-go names them.
+/// The names that grpc-go gives the gRPC status codes, indexed by code.
 pub(crate) const CODES: [&str; 17] = [
     "OK",
     "Canceled",
@@ -35,7 +36,7 @@ pub(crate) const CODES: [&str; 17] = [
     "Unauthenticated",
 ];
 
-/// The counts of one RPC.
+/// The metrics of one RPC.
 #[derive(Debug)]
 pub(crate) struct CallCounts {
     pub(crate) method: &'static Method,
@@ -44,23 +45,23 @@ pub(crate) struct CallCounts {
     pub(crate) seconds: Histogram,
     pub(crate) received: MessageTotals,
     pub(crate) sent: MessageTotals,
-    /// Times of failed and of good ones, under etcd's name for the request.
+    /// etcd's name for the request type, with the durations of failed and of successful calls.
     pub(crate) request: Option<(&'static str, [Histogram; 2])>,
-    /// A series of etcd's that is about this RPC alone.
+    /// A histogram that etcd exports only for this RPC, if there is one.
     pub(crate) own: Option<(Own, Histogram)>,
 }
 
-/// A histogram of one RPC under a name of its own.
+/// The description of a histogram that covers a single RPC under its own metric name.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Own {
     pub(crate) name: &'static str,
     pub(crate) help: &'static str,
-    /// Whether successful ones have a label; failed ones are not counted.
+    /// The fixed labels of the histogram, such as `success`. Failed calls are not counted.
     pub(crate) labels: &'static [(&'static str, &'static str)],
 }
 
-/// etcd's series that are about one RPC. Compat: the whole call is measured here, in etcd the work
-/// behind it.
+/// etcd's histograms that cover a single RPC. Compat: Engram measures the whole call, while etcd
+/// measures only the underlying work.
 const OWN: &[(Service, &str, Own, &Bounds)] = &[
     (
         Service::Kv,
@@ -143,7 +144,7 @@ impl CallCounts {
         }
     }
 
-    /// Calls that were started and have not ended.
+    /// Returns the number of calls in flight.
     pub(crate) fn under_way(&self) -> u64 {
         let handled: u64 = self.handled.iter().map(|count| count.load(Ordering::Relaxed)).sum();
         self.started.load(Ordering::Relaxed).saturating_sub(handled)
@@ -158,7 +159,7 @@ impl CallCounts {
     }
 }
 
-/// The counts of all RPCs, by path.
+/// The metrics of all RPCs, by path.
 #[derive(Debug)]
 pub(crate) struct Calls {
     by_path: HashMap<String, Arc<CallCounts>>,
@@ -166,7 +167,7 @@ pub(crate) struct Calls {
 }
 
 impl Calls {
-    /// All at zero.
+    /// Creates the metrics of all RPCs, starting at zero.
     pub(crate) fn new() -> Arc<Self> {
         let in_order: Vec<_> = METHODS.iter().map(CallCounts::new).collect();
         let by_path = in_order
@@ -179,13 +180,14 @@ impl Calls {
         Arc::new(Calls { by_path, in_order })
     }
 
-    /// The counts of a path such as `/etcdserverpb.KV/Put`.
+    /// Returns the metrics for a path such as `/etcdserverpb.KV/Put`.
     pub(crate) fn find(&self, path: &str) -> Option<&Arc<CallCounts>> {
         self.by_path.get(path)
     }
 }
 
-/// How etcd names a request in its own times; `None` for calls it does not time.
+/// Returns the `type` label that etcd uses for an RPC in its request duration metric, or `None` if
+/// etcd does not time the RPC.
 fn request_type(method: &Method) -> Option<&'static str> {
     match (method.service, method.name) {
         (_, "Authenticate" | "LeaseTimeToLive" | "LeaseLeases") => None,

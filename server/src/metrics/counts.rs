@@ -1,6 +1,6 @@
-//! Numbers that doors and tasks keep along their way.
+//! Counters that the services and background tasks update as they run.
 //!
-//! Invariant: each is bounded, whatever clients send. Must not know: names of series.
+//! Invariant: their memory is bounded, whatever clients send. Must not know: names of series.
 
 use std::sync::atomic::{AtomicU64, Ordering};
 
@@ -10,18 +10,19 @@ use tokio::sync::Notify;
 
 use super::histogram::{Bounds, Histogram, doubling};
 
-/// Lease times, in seconds: one doubling 23 times.
+/// The histogram buckets for lease TTLs: 1 s, doubled 23 times.
 const LEASE_TTL_BOUNDS: Bounds = Bounds(&doubling::<24>(1_000_000));
-/// Compaction times: 100 ms doubling 13 times. The series is in milliseconds, so each counts as a
-/// second.
+/// The histogram buckets for compaction durations: 100 ms, doubled 13 times. The metric is in
+/// milliseconds, so each millisecond is recorded as a second.
 const COMPACTION_BOUNDS: Bounds = Bounds(&doubling::<14>(100_000_000));
 
-/// What was applied on this member since its start.
+/// Counts of the operations applied on this member since it started.
 #[derive(Debug)]
 pub(crate) struct AppliedCounts {
     /// Commands that shared their log entry with an earlier command.
     pub(crate) batched_commands: AtomicU64,
-    /// Signals that a compaction was applied, and that its rows are about to be removed.
+    /// Signals that a compaction was applied, and that its obsolete key versions are about to be
+    /// removed.
     pub(crate) compaction_started: Notify,
     pub(crate) compaction_times_ms: Histogram,
     /// *Units*: Unix time in seconds at which the last compaction finished; 0 before the first.
@@ -32,7 +33,7 @@ pub(crate) struct AppliedCounts {
 }
 
 impl AppliedCounts {
-    /// All at zero.
+    /// Creates the counters, starting at zero.
     pub(crate) fn new() -> Self {
         AppliedCounts {
             batched_commands: AtomicU64::new(0),
@@ -45,7 +46,7 @@ impl AppliedCounts {
         }
     }
 
-    /// Counts one log entry.
+    /// Counts the commands of one applied log entry.
     pub(crate) fn applied(&self, batch: &AppliedBatch) {
         let batched = batch.outcomes.len().saturating_sub(1) as u64;
         self.batched_commands.fetch_add(batched, Ordering::Relaxed);
@@ -66,9 +67,10 @@ impl AppliedCounts {
     }
 }
 
-/// Requests by the client's declared version.
+/// Request counts by the API version that the client declares.
 ///
-/// Invariant: a bounded number of versions, or a client could fill the memory with names.
+/// Invariant: the number of versions is bounded, or a client could exhaust memory with made-up
+/// versions.
 #[derive(Debug, Default)]
 pub(crate) struct ClientVersions(RwLock<Vec<VersionCounts>>);
 
@@ -112,7 +114,7 @@ impl ClientVersions {
         true
     }
 
-    /// Version, requests and streams.
+    /// Returns each client version with its numbers of unary and of streaming requests.
     pub(crate) fn all(&self) -> Vec<(String, u64, u64)> {
         let versions = self.0.read();
         let row = |counts: &VersionCounts| {

@@ -1,28 +1,30 @@
-//! A histogram of times that many threads fill without a lock.
-//! Invariant: counts only rise; the last bucket of a snapshot is unbounded.
+//! A lock-free histogram of durations. Invariant: counts only increase; the last bucket of a
+//! snapshot is unbounded.
 
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
-/// Upper bounds of the buckets in microseconds, rising; an unbounded one follows.
+/// The upper bounds of histogram buckets in microseconds, in ascending order. An unbounded bucket
+/// follows the last bound.
 pub(crate) struct Bounds(pub(crate) &'static [u64]);
 
-/// Prometheus' own default bounds, which etcd uses for calls.
+/// Prometheus' default buckets, which etcd uses for gRPC calls.
 pub(crate) const CALL_BOUNDS: Bounds = Bounds(&[
     5_000, 10_000, 25_000, 50_000, 100_000, 250_000, 500_000, 1_000_000, 2_500_000, 5_000_000,
     10_000_000,
 ]);
 
-/// 1 ms doubling 13 times: etcd's bounds for requests and the disk.
+/// etcd's buckets for requests and disk operations: 1 ms, doubled 13 times.
 pub(crate) const MILLISECOND_BOUNDS: Bounds = Bounds(&doubling::<14>(1_000));
-/// 0.1 ms doubling 15 times: etcd's bounds for the way to a peer.
+/// etcd's buckets for round trips to a peer: 0.1 ms, doubled 15 times.
 pub(crate) const PEER_BOUNDS: Bounds = Bounds(&doubling::<16>(100));
-/// 0.1 ms doubling 19 times: etcd's bounds for ranges and applying.
+/// etcd's buckets for range requests and applies: 0.1 ms, doubled 19 times.
 pub(crate) const RANGE_BOUNDS: Bounds = Bounds(&doubling::<20>(100));
-/// 10 ms doubling 14 times: etcd's bounds for hashes and snapshots of the whole state.
+/// etcd's buckets for hashes and snapshots of the whole state: 10 ms, doubled 14 times.
 pub(crate) const LONG_BOUNDS: Bounds = Bounds(&doubling::<15>(10_000));
 
-/// 0.1 s doubling: etcd's bounds for what takes long, and ten buckets for snapshots of peers.
+/// etcd's buckets for long operations such as defragmentation: 0.1 s, doubled 12 times. For
+/// snapshots sent to peers, etcd has only the first ten.
 pub(crate) const TENTH_BOUNDS: Bounds = Bounds(&doubling::<13>(100_000));
 
 pub(super) const fn doubling<const N: usize>(first_us: u64) -> [u64; N] {
@@ -43,17 +45,19 @@ pub(crate) struct Histogram {
     sum_us: AtomicU64,
 }
 
-/// What a histogram held at one moment.
+/// The contents of a histogram at one point in time.
 #[derive(Debug, Clone, PartialEq)]
 pub(crate) struct HistogramSnapshot {
-    /// Seconds.
+    /// The sum of all observed durations, in seconds.
     pub(crate) sum: f64,
-    /// Upper bounds in seconds, and the count of each bucket alone; the last is unbounded.
+    /// Each bucket's upper bound in seconds and its non-cumulative count. The last bucket is
+    /// unbounded.
     pub(crate) buckets: Vec<(Option<f64>, u64)>,
 }
 
 impl HistogramSnapshot {
-    /// From counts whose bucket `n` ends at `first_us` doubled `n` times, the last one unbounded.
+    /// Builds a snapshot from counts whose bucket `n` ends at `first_us` doubled `n` times. The
+    /// last bucket is unbounded.
     pub(crate) fn doubling(first_us: u64, counts: &[u64], total_ns: u64) -> Self {
         let bound = |at: usize| (at + 1 < counts.len()).then(|| seconds(first_us << at));
         let buckets = counts.iter().enumerate().map(|(at, count)| (bound(at), *count)).collect();
@@ -62,14 +66,14 @@ impl HistogramSnapshot {
 }
 
 impl Histogram {
-    /// An empty one.
+    /// Creates an empty histogram.
     pub(crate) fn new(bounds: &Bounds) -> Self {
         assert!(bounds.0.is_sorted(), "bucket bounds are out of order: {:?}", bounds.0);
         let counts = (0..=bounds.0.len()).map(|_| AtomicU64::new(0)).collect();
         Histogram { bounds: bounds.0, counts, sum_us: AtomicU64::new(0) }
     }
 
-    /// Counts one duration.
+    /// Records one duration.
     pub(crate) fn observe(&self, duration: Duration) {
         let micros = u64::try_from(duration.as_micros()).unwrap_or(u64::MAX);
         let bucket = self.bounds.partition_point(|bound| *bound < micros);
@@ -77,7 +81,7 @@ impl Histogram {
         self.sum_us.fetch_add(micros, Ordering::Relaxed);
     }
 
-    /// What it holds now.
+    /// Returns the current contents of the histogram.
     pub(crate) fn snapshot(&self) -> HistogramSnapshot {
         let counts = self.counts.iter().map(|count| count.load(Ordering::Relaxed));
         let bounds = self.bounds.iter().map(|us| Some(seconds(*us))).chain([None]);

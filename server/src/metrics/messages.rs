@@ -4,27 +4,28 @@
 
 use std::sync::atomic::{AtomicU64, Ordering};
 
-/// A message starts with a compression flag and a length of four bytes.
+/// The size of the prefix of a gRPC message: a compression flag and a four-byte length.
 const PREFIX_BYTES: usize = 5;
 
-/// The messages of one method in one direction.
+/// The number and total size of one method's messages in one direction.
 #[derive(Debug, Default)]
 pub(crate) struct MessageTotals {
     pub(crate) messages: AtomicU64,
     pub(crate) bytes: AtomicU64,
 }
 
-/// The position in the messages of one call.
+/// Tracks the position in the message stream of one call.
 #[derive(Debug, Default)]
 pub(crate) struct MessageReader {
     prefix: [u8; PREFIX_BYTES],
     prefix_read: usize,
-    /// *Units*: bytes that are left of the current message.
+    /// The unread length of the current message. *Units*: bytes.
     remaining: usize,
 }
 
 impl MessageReader {
-    /// Adds the next part of the stream to `totals`, and returns its bytes without prefixes.
+    /// Adds the next chunk of the stream to `totals`, and returns its size without message
+    /// prefixes.
     pub(crate) fn count(&mut self, mut data: &[u8], totals: &MessageTotals) -> u64 {
         let (mut messages, mut bytes) = (0, 0);
         loop {

@@ -19,7 +19,7 @@ use parking_lot::Mutex;
 use calls::Calls;
 use counts::ClientVersions;
 
-/// The newest result of a check, and how often it (failed, passed).
+/// The latest result of a health check, and how often it has failed and passed.
 #[derive(Debug, Clone, Copy, Default)]
 pub(crate) struct CheckCounts {
     pub(crate) passes: bool,
@@ -27,10 +27,10 @@ pub(crate) struct CheckCounts {
     pub(crate) passed: u64,
 }
 
-/// The numbers that the doors keep themselves.
+/// The metrics that the server crate maintains itself.
 #[derive(Debug)]
 pub(crate) struct ServerMetrics {
-    /// The applied index at the start.
+    /// The applied index when the member started.
     pub(crate) start_index: u64,
     pub(crate) calls: Arc<Calls>,
     pub(crate) clients: ClientVersions,
@@ -42,7 +42,7 @@ pub(crate) struct ServerMetrics {
     pub(crate) scrapes_under_way: AtomicU64,
     pub(crate) health_passed: AtomicU64,
     pub(crate) health_failed: AtomicU64,
-    /// By group and name.
+    /// The results of health checks, by group and check name.
     pub(crate) checks: Mutex<BTreeMap<(&'static str, &'static str), CheckCounts>>,
 }
 
@@ -65,7 +65,7 @@ impl ServerMetrics {
         }
     }
 
-    /// A check of `/livez` or `/readyz` was made.
+    /// Records the result of a `/livez` or `/readyz` check.
     pub(crate) fn checked(&self, group: &'static str, check: &'static str, passed: bool) {
         let mut checks = self.checks.lock();
         let counts = checks.entry((group, check)).or_default();
@@ -73,7 +73,7 @@ impl ServerMetrics {
         if passed { counts.passed += 1 } else { counts.failed += 1 }
     }
 
-    /// `/health` was answered.
+    /// Records the result of a `/health` request.
     pub(crate) fn count_health_check(&self, healthy: bool) {
         let counter = if healthy { &self.health_passed } else { &self.health_failed };
         counter.fetch_add(1, Ordering::Relaxed);

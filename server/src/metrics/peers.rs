@@ -1,8 +1,8 @@
-//! Counts what goes to the other members and comes from them, whatever the transport.
+//! Counts the traffic to and from other members, independently of the transport.
 //!
-//! Invariants: a call is passed on unchanged; the number of members that are counted is bounded,
-//! since ids of callers are not checked here. Bytes are those of messages, without HTTP/2's own.
-//! Must not know: what a call means, names of series.
+//! Invariants: calls are passed on unchanged; the number of tracked members is bounded, because
+//! caller IDs are not verified here. Byte counts cover the messages, without HTTP/2 overhead. Must
+//! not know: what a call means, names of series.
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;
@@ -22,25 +22,26 @@ use raft::{
 use super::histogram::{Histogram, PEER_BOUNDS, TENTH_BOUNDS};
 use crate::clock::Stopwatch;
 
-/// Members that are counted at most.
+/// The maximum number of members whose traffic is tracked.
 const PEERS_MAX: usize = 64;
 
-/// The numbers about one other member.
+/// The traffic counters for one peer.
 #[derive(Debug)]
 pub(crate) struct PeerMeter {
     pub(crate) sent_bytes: AtomicU64,
     pub(crate) received_bytes: AtomicU64,
     pub(crate) send_failures: AtomicU64,
-    /// Heartbeats that were begun; those with an answer are the round trips.
+    /// The number of heartbeats sent. Each heartbeat that gets a response is also recorded as a
+    /// round trip.
     pub(crate) heartbeats: AtomicU64,
     pub(crate) round_trips: Histogram,
-    /// Whether the newest call was answered.
+    /// Whether the latest call to the peer got a response.
     pub(crate) active: AtomicBool,
-    /// How often the peer stopped answering.
+    /// How often the peer stopped responding.
     pub(crate) disconnects: AtomicU64,
     pub(crate) snapshots_under_way: AtomicU64,
     pub(crate) snapshots_failed: AtomicU64,
-    /// Of snapshots that were taken.
+    /// The durations of successfully sent snapshots.
     pub(crate) snapshots: Histogram,
 }
 
@@ -69,7 +70,7 @@ impl PeerMeter {
         self.received_bytes.fetch_add(message.encoded_len() as u64, Ordering::Relaxed);
     }
 
-    /// A call ended. A peer that refused was reached all the same.
+    /// Records the end of a call. A peer that rejected the call still counts as reachable.
     fn ended(&self, lost: bool) {
         if lost {
             self.send_failures.fetch_add(1, Ordering::Relaxed);
@@ -79,13 +80,13 @@ impl PeerMeter {
     }
 }
 
-/// The numbers about all other members.
+/// The traffic counters for all peers.
 #[derive(Debug, Default)]
 pub(crate) struct PeerMeters(RwLock<BTreeMap<u64, Arc<PeerMeter>>>);
 
 impl PeerMeters {
-    /// The counters for one member, starting at zero if it is new. If there are too many members,
-    /// returns counters that are not exported.
+    /// Returns the counters for a member, creating them if it is new. If too many members are
+    /// tracked, returns counters that are not exported.
     pub(crate) fn of(&self, member_id: u64) -> Arc<PeerMeter> {
         if let Some(known) = self.0.read().get(&member_id) {
             return Arc::clone(known);
@@ -105,7 +106,7 @@ pub(crate) struct MeteredTransport {
 }
 
 impl MeteredTransport {
-    /// Counts the calls over `inner`.
+    /// Wraps `inner` so that its calls are counted.
     pub(crate) fn new(inner: Arc<dyn Transport>, meters: Arc<PeerMeters>) -> Self {
         MeteredTransport { inner, meters }
     }
@@ -114,7 +115,7 @@ impl MeteredTransport {
 impl Transport for MeteredTransport {
     fn peer(&self, address: &PeerAddress, lane: Lane) -> Arc<dyn PeerHandler> {
         let inner = self.inner.peer(address, lane);
-        // The member id is unknown until its hello.
+        // A member's ID is unknown (0) until the hello exchange, so such calls are not counted.
         match address.member_id.0 {
             0 => inner,
             id => Arc::new(MeteredPeer { inner, meter: self.meters.of(id) }),
@@ -126,7 +127,7 @@ impl Transport for MeteredTransport {
     }
 }
 
-/// The way to one member, counted.
+/// A client for one peer that counts its traffic.
 struct MeteredPeer {
     inner: Arc<dyn PeerHandler>,
     meter: Arc<PeerMeter>,
@@ -218,7 +219,8 @@ impl PeerHandler for MeteredPeer {
     }
 }
 
-/// A call under way. Dropped without an answer, its caller gave it up: it is lost.
+/// A peer call in progress. If it is dropped without a response, the caller gave up and the call
+/// counts as failed.
 struct MeteredCall<'a>(Option<&'a PeerMeter>);
 
 impl<'a> MeteredCall<'a> {
@@ -241,7 +243,8 @@ impl Drop for MeteredCall<'_> {
     }
 }
 
-/// One more, until it is dropped: a call may be given up at any point.
+/// A guard that increments a gauge until it is dropped, because a call can be cancelled at any
+/// point.
 struct UnderWay<'a>(&'a AtomicU64);
 
 impl<'a> UnderWay<'a> {
@@ -257,14 +260,14 @@ impl Drop for UnderWay<'_> {
     }
 }
 
-/// What answers the other members, counted.
+/// A handler for calls from other members that counts their traffic.
 pub(crate) struct MeteredHandler {
     inner: Arc<dyn PeerHandler>,
     meters: Arc<PeerMeters>,
 }
 
 impl MeteredHandler {
-    /// Counts what `inner` is asked.
+    /// Wraps `inner` so that the calls it receives are counted.
     pub(crate) fn new(inner: Arc<dyn PeerHandler>, meters: Arc<PeerMeters>) -> Self {
         MeteredHandler { inner, meters }
     }

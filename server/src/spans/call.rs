@@ -1,5 +1,5 @@
-//! The span of one call, from its begin to its status.
-//! Must not know: how spans are sent.
+//! The tracing span of one call, from its start to its final status. Must not know: how spans are
+//! sent.
 
 use std::net::SocketAddr;
 use std::time::Duration;
@@ -15,21 +15,22 @@ use crate::clock::Stopwatch;
 pub(crate) struct CallSpan {
     pub(super) done: CallRecord,
     pub(super) since: Stopwatch,
-    /// Where it goes at its end; when that is full, it is dropped.
+    /// The export queue that receives the span when it ends. If the queue is full, the span is
+    /// dropped.
     pub(super) queue: mpsc::Sender<Box<CallRecord>>,
 }
 
 /// The exported data of a call.
 #[derive(Debug)]
 pub(super) struct CallRecord {
-    /// `service/method`
+    /// The name of the RPC, as `service/method`.
     pub(super) method: String,
     pub(super) trace_id: u128,
     pub(super) span_id: u64,
-    /// The caller's span; `None` when we begin the trace.
+    /// The ID of the caller's span. `None` if this member starts the trace.
     pub(super) parent_id: Option<u64>,
     pub(super) trace_state: String,
-    /// Where the call came in.
+    /// The local address on which the call was received.
     pub(super) local: Option<SocketAddr>,
     pub(super) began_since_1970: Duration,
     pub(super) took: Duration,
@@ -37,7 +38,7 @@ pub(super) struct CallRecord {
     pub(super) message: String,
 }
 
-/// gRPC's codes by number, as OpenTelemetry names them.
+/// The names that OpenTelemetry gives the gRPC status codes, indexed by code.
 const CODES: [&str; 17] = [
     "OK",
     "CANCELLED",
@@ -64,7 +65,8 @@ const FAULTS: [usize; 6] = [2, 4, 12, 13, 14, 15];
 
 /// The sampled bit of a span's flags.
 const SAMPLED: u32 = 1;
-/// The parent is known to be in another process. Compat: etcd sets this even without a parent.
+/// The span flags that mark the parent as being in another process. Compat: etcd sets them even
+/// without a parent.
 const REMOTE: u32 = 0x100 | 0x200;
 
 impl CallSpan {
@@ -75,16 +77,17 @@ impl CallSpan {
         }
     }
 
-    /// The call ended with this gRPC code.
+    /// Ends the span with this gRPC code and queues it for export.
     pub(crate) fn end(self, code: usize) {
         let done = CallRecord { code, took: self.since.elapsed(), ..self.done };
-        // Full, or the member stops: the span is dropped.
+        // The span is dropped if the queue is full or the member is stopping.
         drop(self.queue.try_send(Box::new(done)));
     }
 }
 
 impl CallRecord {
-    /// As the collector reads it. Compat: names and order of otelgrpc.
+    /// Converts the record to an OTLP span. Compat: the attribute names and their order are those
+    /// of otelgrpc.
     pub(super) fn into_wire(self) -> wire::Span {
         let name = CODES.get(self.code);
         let code = name.map_or_else(|| format!("CODE({})", self.code), |name| (*name).to_owned());
@@ -115,7 +118,7 @@ impl CallRecord {
     }
 }
 
-/// An attribute that is a text.
+/// Builds a string attribute.
 pub(super) fn text(key: &str, value: String) -> KeyValue {
     row(key, AttributeValue::Text(value))
 }

@@ -1,5 +1,5 @@
-//! Sending spans in batches, and saying when that begins to fail and when it works again.
-//! Must not know: which calls are traced.
+//! Exports spans in batches, and logs when exporting starts to fail and when it recovers. Must not
+//! know: which calls are traced.
 
 use std::time::Duration;
 
@@ -15,14 +15,14 @@ use super::{CLOSED_WITHIN, SCOPE, wire};
 use crate::config::SpanSettings;
 use crate::version::ENGRAM_VERSION;
 
-/// Most spans of one message. *Source*: OpenTelemetry's default.
+/// The maximum number of spans in one export request. *Source*: OpenTelemetry's default.
 const BATCH_MAX: usize = 512;
-/// How long a span waits for others to be sent with.
+/// How long a span waits for more spans to fill its batch.
 const BATCH_WITHIN: Duration = Duration::from_secs(1);
-/// How long sending one batch may take. *Source*: OpenTelemetry's default.
+/// The timeout for sending one batch of spans. *Source*: OpenTelemetry's default.
 const SENT_WITHIN: Duration = Duration::from_secs(10);
 
-/// The one task that sends.
+/// The state of the single task that exports spans.
 pub(super) struct Export {
     channel: Channel,
     address: String,
@@ -33,7 +33,8 @@ pub(super) struct Export {
 }
 
 impl Export {
-    /// *Errors*: the address cannot be one. Must be called on a tokio runtime.
+    /// Creates the exporter. Must be called on a tokio runtime. *Errors*: the collector's address
+    /// is invalid.
     pub(super) fn new(
         settings: &SpanSettings,
         queue: mpsc::Receiver<Box<CallRecord>>,
@@ -49,7 +50,7 @@ impl Export {
         Ok(Export { channel, address, resource, queue, stop, fails: false })
     }
 
-    /// Sends until the member stops, and then what is left.
+    /// Exports spans until the member stops, then flushes the spans that are still queued.
     pub(super) async fn run(mut self) {
         let mut batch = Vec::new();
         while let Some(first) = self.next().await {
@@ -75,7 +76,7 @@ impl Export {
         }
     }
 
-    /// *Shape*: none when the member stops.
+    /// Waits for the next span. *Shape*: `None` when the member stops.
     async fn next(&mut self) -> Option<Box<CallRecord>> {
         tokio::select! {
             next = self.queue.recv() => next,
@@ -119,7 +120,7 @@ impl Export {
     }
 }
 
-/// What is at the bottom of it: the layers above say nothing.
+/// Returns the message of an error's root cause, because the outer errors add no information.
 fn innermost(error: &dyn std::error::Error) -> String {
     let mut innermost = error;
     while let Some(source) = innermost.source() {

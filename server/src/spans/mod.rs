@@ -1,11 +1,11 @@
-//! Telling an OpenTelemetry collector of each client call: `--enable-distributed-tracing`.
+//! Reports client calls to an OpenTelemetry collector: `--enable-distributed-tracing`.
 //!
-//! Invariants: a call waits for nothing here: its span goes into a bounded queue, or is dropped
-//! when that is full; one task sends the queue's spans in batches, with a deadline; a collector
-//! that is not there costs that task's time and the queue's room, and is said once.
-//! Compat: the span of otelgrpc that etcd has for a call: name, attributes, status, parent, and who
-//! samples. The messages are written here (`wire`): OpenTelemetry's crates would be six more, for
-//! the one message that is sent. Must not know: what a call does.
+//! Invariants: tracing never blocks a call: its span goes into a bounded queue, or is dropped if
+//! the queue is full. One task sends the queued spans in batches, with a timeout. An unreachable
+//! collector only delays that task and fills the queue, and is logged once. Compat: a span matches
+//! the one that otelgrpc creates in etcd: name, attributes, status, parent and sampling decision.
+//! The protobuf messages are defined by hand (`wire`), because OpenTelemetry's crates would add six
+//! dependencies for a single message. Must not know: what a call does.
 
 mod call;
 mod export;
@@ -29,25 +29,27 @@ use parent::Parent;
 use crate::clock::{Stopwatch, since_1970};
 use crate::config::{SAMPLES_OF, SpanSettings};
 
-/// Spans that wait to be sent; further ones are dropped. *Source*: OpenTelemetry's default.
+/// The maximum number of spans that wait for export. Further spans are dropped. *Source*:
+/// OpenTelemetry's default.
 const QUEUED_MAX: usize = 2048;
-/// How long the end of the member waits for the last spans to be sent.
+/// How long a stopping member waits for the last spans to be sent.
 const CLOSED_WITHIN: Duration = Duration::from_millis(500);
-/// The instrumentation scope. Compat: etcd's, so that existing queries find our spans.
+/// The instrumentation scope. Compat: it is the same as etcd's, so that existing queries find
+/// Engram's spans.
 const SCOPE: &str = "go.opentelemetry.io/contrib/instrumentation/google.golang.org/grpc/otelgrpc";
 
-/// The way of spans to the collector.
+/// Samples calls and exports their spans to the collector.
 #[derive(Debug)]
 pub(crate) struct Spans {
     queue: mpsc::Sender<Box<CallRecord>>,
     stop: watch::Sender<bool>,
     sending: Mutex<Option<JoinHandle<()>>>,
-    /// Of so many calls in a million that no caller has decided about.
+    /// The sampling rate per million calls, for calls without a sampling decision from the caller.
     samples: u32,
 }
 
 impl Spans {
-    /// Begins. Must be called on a tokio runtime, which then does the sending.
+    /// Starts the exporter. Must be called on a tokio runtime, which then runs the export task.
     ///
     /// *Errors*: the address is invalid. An unreachable collector is not an error.
     pub(crate) fn open(settings: &SpanSettings) -> Result<Self, String> {
@@ -102,7 +104,7 @@ impl Spans {
         }
     }
 
-    /// Sends what waits, if that can be done soon.
+    /// Stops the exporter, and waits briefly for the queued spans to be sent.
     pub(crate) async fn close(&self) {
         self.stop.send_replace(true);
         let sending = self.sending.lock().take();

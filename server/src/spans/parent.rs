@@ -1,11 +1,11 @@
-//! The caller's trace context: W3C's `traceparent` and `tracestate`.
-//! Must not know: calls, spans of ours.
+//! The caller's trace context: W3C's `traceparent` and `tracestate`. Must not know: calls, Engram's
+//! own spans.
 
 use http::{HeaderMap, HeaderName};
 
 const PARENT: HeaderName = HeaderName::from_static("traceparent");
 const STATE: HeaderName = HeaderName::from_static("tracestate");
-/// What lists of vendors may be as long as. *Source*: W3C Trace Context.
+/// The maximum length of the `tracestate` header. *Source*: W3C Trace Context.
 const STATE_BYTES_MAX: usize = 512;
 
 /// The caller's span.
@@ -15,12 +15,13 @@ pub(super) struct Parent {
     pub(super) span_id: u64,
     /// Whether the caller sampled the trace.
     pub(super) is_sampled: bool,
-    /// Passed on for other tracing systems.
+    /// The `tracestate` header, which is passed on for other tracing systems.
     pub(super) state: String,
 }
 
 impl Parent {
-    /// *Shape*: `None` if `traceparent` is missing or invalid.
+    /// Parses the trace context from request headers. *Shape*: `None` if `traceparent` is missing
+    /// or invalid.
     pub(super) fn read(headers: &HeaderMap) -> Option<Self> {
         let (trace_id, span_id, is_sampled) = read(headers.get(PARENT)?.as_bytes())?;
         let state = headers.get(STATE).and_then(|state| state.to_str().ok());
@@ -29,7 +30,8 @@ impl Parent {
     }
 }
 
-/// `version-trace id-span id-flags`, in lower-case hexadecimal digits; later versions may say more.
+/// Parses a `traceparent` value: `version-trace id-span id-flags` in lower-case hex. Later versions
+/// may append more fields.
 fn read(text: &[u8]) -> Option<(u128, u64, bool)> {
     let (head, rest) = text.split_at_checked(55)?;
     let separated = [2, 35, 52].iter().all(|at| head[*at] == b'-');

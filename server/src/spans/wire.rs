@@ -1,13 +1,13 @@
-//! The messages of OTLP's trace service, as far as they are said or read here.
+//! The subset of the messages of OTLP's trace service that Engram sends or reads.
 //!
-//! *Source*: the OpenTelemetry protocol 1: numbers and types of the fields. What is missing has its
-//! default. Must not know: where a span comes from.
+//! *Source*: version 1 of the OpenTelemetry protocol, for field numbers and types. Omitted fields
+//! have their default values. Must not know: where a span comes from.
 
-/// The service's one method.
+/// The path of the trace service's only method.
 pub(super) const EXPORT: &str = "/opentelemetry.proto.collector.trace.v1.TraceService/Export";
-/// The kind of a span that answers a call.
+/// The span kind for the server side of a call.
 pub(super) const SERVER: i32 = 2;
-/// The status of a call that failed by the server's fault.
+/// The span status code for a call that failed because of a server error.
 pub(super) const ERROR: i32 = 2;
 
 #[derive(Clone, PartialEq, prost::Message)]

@@ -8,22 +8,22 @@ use credentials::Certificate;
 use credentials::names::AlternativeName;
 use rustls::pki_types::CertificateDer;
 
-/// The certificate that the other side of a connection has shown and that was verified.
+/// The verified certificate that the other side of a connection presented.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct PeerCertificate {
-    /// The last common name of its subject; empty when it has none. With `--client-cert-auth` it is
-    /// the name of the user.
+    /// The last common name in the subject, or empty if there is none. With `--client-cert-auth`,
+    /// this is the user name.
     pub common_name: Arc<str>,
-    /// Its DNS names.
+    /// The DNS names among the subject alternative names.
     pub dns_names: Vec<String>,
-    /// Its addresses.
+    /// The IP addresses among the subject alternative names.
     pub ip_addresses: Vec<IpAddr>,
-    /// Its serial number, hex.
+    /// The certificate's serial number in hexadecimal.
     pub serial: String,
 }
 
 impl PeerCertificate {
-    /// Reads a certificate. *Shape*: none for bytes that are no certificate.
+    /// Parses a DER certificate. *Shape*: `None` if the bytes are not a certificate.
     pub(crate) fn read(der: &[u8]) -> Option<Self> {
         let certificate = Certificate::from_der(der)?;
         let mut read = PeerCertificate {
@@ -42,7 +42,7 @@ impl PeerCertificate {
     }
 }
 
-/// The serial number of a certificate, without leading zeros.
+/// Returns the serial number of a certificate, without leading zeros.
 pub(super) fn serial(der: &[u8]) -> Option<Vec<u8>> {
     Certificate::from_der(der).map(|certificate| certificate.serial)
 }

@@ -10,10 +10,10 @@ use rustls::sign::SingleCertAndKey;
 
 use super::{TlsError, files};
 
-/// The configuration for connecting to a server signed by `trusted_ca` (by default, the system's
-/// CAs). Presents `certificate`, if given. With `skip_verify`, any server is accepted.
+/// Builds the configuration for connecting to a server signed by `trusted_ca` (by default, the
+/// system's CAs). Presents `certificate`, if given. With `skip_verify`, any server is accepted.
 ///
-/// *Errors*: a file that is missing, unreadable or does not fit its key.
+/// *Errors*: a file is missing or unreadable, or a certificate does not match its key.
 pub(crate) fn client_config(
     trusted_ca: Option<&Path>,
     certificate: Option<(&Path, &Path)>,

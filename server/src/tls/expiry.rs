@@ -10,15 +10,16 @@ use crate::clock::since_1970;
 /// The earliest expiry among the certificates of one file.
 #[derive(Debug, Clone)]
 pub(crate) struct Expiry {
-    /// `server`, `client` or `ca`.
+    /// The purpose of the certificates: `server`, `client` or `ca`.
     pub(crate) usage: &'static str,
-    /// *Units*: Unix time in seconds.
+    /// The last second at which all certificates are valid. *Units*: Unix time in seconds.
     pub(crate) not_after_s: i64,
     path: PathBuf,
 }
 
 impl Expiry {
-    /// Returns `None` if no file is configured, or if it has no readable certificate.
+    /// Returns the earliest expiry of the certificates, or `None` if no file is configured or it
+    /// has no readable certificate.
     pub(super) fn of(
         usage: &'static str,
         path: Option<&Path>,

@@ -1,5 +1,5 @@
-//! Files into certificates, keys and lists of revoked serials.
-//! Compat: the texts of Go's `os` and `crypto/tls`, which etcd hands on.
+//! Loads certificates, keys and revocation lists from files. Compat: error messages are those of
+//! Go's `os` and `crypto/tls`, which etcd passes on.
 
 use std::collections::HashSet;
 use std::io;
@@ -14,7 +14,7 @@ use x509_parser::prelude::{CertificateRevocationList, FromDer as _};
 
 use super::TlsError;
 
-/// Where the system's CAs are, in Go's order.
+/// The locations of the system's CA bundle, in the order in which Go searches them.
 const SYSTEM_CAS: [&str; 6] = [
     "/etc/ssl/certs/ca-certificates.crt",
     "/etc/pki/tls/certs/ca-bundle.crt",
@@ -24,7 +24,7 @@ const SYSTEM_CAS: [&str; 6] = [
     "/etc/ssl/cert.pem",
 ];
 
-/// A file that the configuration names.
+/// Reads a file named in the configuration, with Go's error messages.
 pub(crate) fn read(path: &Path) -> Result<Vec<u8>, TlsError> {
     std::fs::read(path).map_err(|error| {
         let why = match error.kind() {
@@ -41,7 +41,7 @@ pub(super) fn metadata(path: &Path) -> Option<std::fs::Metadata> {
     std::fs::metadata(path).ok()
 }
 
-/// A certificate with its chain and its key.
+/// Loads a certificate chain and its private key.
 pub(super) fn certified_key(cert: &Path, key: &Path) -> Result<CertifiedKey, TlsError> {
     let chain =
         certificates(&read(cert)?).map_err(|why| TlsError(format!("{}: {why}", cert.display())))?;
@@ -74,12 +74,13 @@ pub(super) fn certificates_in(path: &Path) -> Vec<CertificateDer<'static>> {
     read(path).ok().and_then(|file| certificates(&file).ok()).unwrap_or_default()
 }
 
-/// The CAs of a file, or the system's. *Errors*: none is in it.
+/// Loads the CAs from a file, or the system's CAs if no file is given. *Errors*: the file contains
+/// no CA certificate.
 pub(super) fn trusted(file: Option<&Path>) -> Result<TrustedCertificates, TlsError> {
     let path = file.map(Path::to_owned).unwrap_or_else(system_cas);
     let found = certificates(&read(&path)?)
         .map_err(|why| TlsError(format!("{}: {why}", path.display())))?;
-    // Compat: what cannot be used is left out; Go does that with the system's too.
+    // Compat: unusable certificates are skipped. Go also does this for the system's CAs.
     let roots = match file {
         Some(path) => TrustedCertificates::of_file(path, &found),
         None => TrustedCertificates::new(&found),
@@ -95,7 +96,8 @@ fn system_cas() -> PathBuf {
     there.unwrap_or(Path::new(SYSTEM_CAS[0])).to_owned()
 }
 
-/// The serials of a CRL file, DER or PEM. Compat: like etcd, only serials count, not the issuer.
+/// Loads the revoked serial numbers from a CRL file in DER or PEM format. Compat: as in etcd, only
+/// serial numbers are compared, not the issuer.
 pub(super) fn revoked(file: &Path) -> Result<HashSet<Vec<u8>>, TlsError> {
     let bytes = read(file)?;
     let unreadable =

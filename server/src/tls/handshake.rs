@@ -15,17 +15,17 @@ use tokio_rustls::server::TlsStream;
 use super::certificate::{PeerCertificate, is_valid_for};
 use super::side::TlsSide;
 
-/// How long names in a certificate may take to look up.
+/// The timeout for resolving a DNS name from a certificate.
 const LOOK_UP: Duration = Duration::from_secs(5);
 
 /// Why a connection was rejected, for the log.
 #[derive(Debug, Default)]
 pub(crate) struct RejectionReason {
-    /// Which name the client asked for.
+    /// The server name that the client requested (SNI).
     pub(crate) server_name: String,
-    /// What it has shown, if that got so far.
+    /// The certificate that the client presented, if the handshake got that far.
     pub(crate) certificate: Option<Arc<PeerCertificate>>,
-    /// Go's words.
+    /// The error message, worded as in Go.
     pub(crate) why: String,
 }
 
@@ -37,12 +37,13 @@ pub(crate) type RefusedConnection<S> = (RejectionReason, Option<S>);
 
 /// How long a rejected client has to read the alert.
 const PARTING: Duration = Duration::from_secs(1);
-/// *Units*: bytes that are read, and not looked at, while it does.
+/// The maximum amount of data that is read and discarded while a rejected client reads the alert.
+/// *Units*: bytes.
 const PARTING_BYTES_MAX: u64 = 64 * 1024;
 
-/// Holds the handshake. The caller bounds its time.
+/// Performs the server side of the TLS handshake. The caller applies the timeout.
 ///
-/// *Errors*: why the client was rejected; it got a TLS alert if one applies.
+/// *Errors*: the reason why the client was rejected; it got a TLS alert if one applies.
 pub(crate) async fn accept<S>(
     stream: S,
     side: &TlsSide,
@@ -77,20 +78,21 @@ where
     Ok((stream, certificate))
 }
 
-/// Closes so that the alert arrives. With TLS 1.3 a client sends its first request before it can
-/// know that its certificate is not wanted; a socket that is closed with that unread is reset, and
-/// the client reports the reset instead of the reason.
+/// Closes a rejected connection so that the client receives the TLS alert. With TLS 1.3, a client
+/// sends its first request before it learns that its certificate was rejected. Closing a socket
+/// with that data unread resets it, and the client would report the reset instead of the reason.
 pub(crate) async fn hang_up<S: AsyncRead + AsyncWrite + Unpin>(mut stream: S) {
     let parting = async {
         stream.shutdown().await?;
         tokio::io::copy(&mut stream.take(PARTING_BYTES_MAX), &mut tokio::io::sink()).await
     };
-    // It is gone either way.
+    // The result is ignored, because the connection is closed in any case.
     drop(tokio::time::timeout(PARTING, parting).await);
 }
 
-/// Whether an address is one of the certificate's. *Source*: etcd `checkCertSAN`; but names are
-/// looked up forwards only, so a name with `*` matches nothing.
+/// Checks that the remote address matches a subject alternative name of the certificate. *Source*:
+/// etcd `checkCertSAN`; but Engram does only forward DNS lookups, so a wildcard name matches
+/// nothing.
 async fn compare(
     certificate: &PeerCertificate,
     leaf: &rustls::pki_types::CertificateDer<'_>,
@@ -119,7 +121,8 @@ async fn compare(
     Err(format!("tls: {host:?} does not match any of DNSNames [{}]", quoted.join(" ")))
 }
 
-/// Go's error text, since operators search for it.
+/// Converts a handshake error to Go's message for it, because operators search logs for those
+/// messages.
 pub(crate) fn gos_words(error: &io::Error) -> String {
     if error.kind() == io::ErrorKind::UnexpectedEof {
         return "EOF".to_owned();

@@ -1,10 +1,10 @@
-//! TLS from files: our certificates, the trusted CAs, and reloading.
+//! File-based TLS: the member's certificates, the trusted CAs, and reloading.
 //!
-//! Invariants: each handshake uses the current files, so writing a certificate replaces it; with
-//! half-written files a member keeps the previous ones, but an unreadable revocation list rejects
-//! all certificates; the same rules hold on every listener; sessions are not resumed, so each
-//! connection's certificate is checked.
-//! Must not know: flags, HTTP, who a certificate's owner is to the store.
+//! Invariants: each handshake uses the current files, so overwriting a certificate file replaces
+//! the certificate; while files are half-written, a member keeps the previous ones, but an
+//! unreadable revocation list rejects all certificates; the same rules apply on every listener;
+//! sessions are not resumed, so each connection's certificate is checked. Must not know: flags,
+//! HTTP, which store user a certificate maps to.
 
 mod certificate;
 mod client;
@@ -29,25 +29,26 @@ pub use side::TlsSide;
 
 use crate::config::{Endpoint, TlsFiles, TlsSettings};
 
-/// Why TLS cannot be had. The text is for the operator; where Go has one, it is Go's.
+/// An error in setting up TLS. The message is for the operator, and matches Go's where Go has one.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("{0}")]
 pub struct TlsError(pub(crate) String);
 
-/// The TLS of one member: with clients and with peers, where files (or `auto`) are given.
+/// A member's TLS state for clients and for peers. Each is present if files (or `auto`) are
+/// configured.
 #[derive(Debug, Clone, Default)]
 pub struct Tls {
-    /// Connections of clients and metrics scrapers.
+    /// The TLS state for connections from clients and metrics scrapers.
     pub clients: Option<Arc<TlsSide>>,
-    /// Connections with peers, both ways.
+    /// The TLS state for incoming and outgoing peer connections.
     pub peers: Option<Arc<TlsSide>>,
 }
 
 impl Tls {
-    /// Reads all files; makes certificates in `data_dir` where the settings say so, for the hosts
-    /// of the listeners.
+    /// Loads all TLS files. If the settings request it, generates self-signed certificates in
+    /// `data_dir` for the hosts of the listeners.
     ///
-    /// *Errors*: a file that is missing, unreadable or does not fit its key.
+    /// *Errors*: a file is missing or unreadable, or a certificate does not match its key.
     pub fn load(
         settings: &TlsSettings,
         data_dir: &Path,

@@ -1,9 +1,10 @@
-//! The serials of revoked certificates, from a file that is looked at for each certificate.
+//! The serial numbers of revoked certificates, from a file that is checked for changes at each
+//! verification.
 //!
-//! Invariants: incoming connections are accepted only while the current list is readable, since a
+//! Invariants: incoming connections are accepted only while the current list is readable, because a
 //! missing list might name the client. Errors in other files do not delay a new list. Compat: etcd
-//! reads its list for each incoming connection; we also check outgoing ones, against the last
-//! readable list.
+//! reads its list for each incoming connection; Engram also checks outgoing connections, against
+//! the last readable list.
 
 use std::collections::HashSet;
 use std::path::{Path, PathBuf};
@@ -29,13 +30,14 @@ struct List {
 
 #[derive(Debug)]
 struct CachedList {
-    /// None after a failure: then the file is read again, whatever it looks like.
+    /// The file's metadata when it was last read. `None` after a failure, so that the file is read
+    /// again even if it looks unchanged.
     stamps: Option<Stamps>,
     last_good: Arc<HashSet<Vec<u8>>>,
 }
 
 impl RevocationList {
-    /// Reads the file. *Errors*: it is not there or no list.
+    /// Loads the revocation list. *Errors*: the file is missing or is not a revocation list.
     pub(super) fn load(file: Option<&Path>) -> Result<Self, TlsError> {
         let Some(file) = file else { return Ok(RevocationList(None)) };
         let file = [file.to_owned()];
@@ -58,7 +60,8 @@ impl RevocationList {
         check(&serials, leaf, chain)
     }
 
-    /// Checks a server that we dial. *Errors*: one of these certificates is revoked.
+    /// Checks the server's certificates on an outgoing connection. *Errors*: one of these
+    /// certificates is revoked.
     pub(super) fn check_dialled(
         &self,
         leaf: &CertificateDer<'_>,

@@ -1,7 +1,8 @@
-//! `--auto-tls` and `--peer-auto-tls`: a certificate of our own making, kept in the data directory.
+//! `--auto-tls` and `--peer-auto-tls`: a self-signed certificate, stored in the data directory.
 //!
-//! Invariant: a certificate that is there is used as it is, so that a restart shows the same one.
-//! *Source*: etcd `SelfCert`: the folder, the file names, the owner's organisation, the hosts.
+//! Invariant: an existing certificate is reused, so that the member presents the same one after a
+//! restart. *Source*: etcd `SelfCert`, for the folder, the file names, the subject's organization
+//! and the hosts.
 
 use std::fs::{DirBuilder, File, OpenOptions};
 use std::io::Write as _;
@@ -15,7 +16,7 @@ use super::TlsError;
 use crate::clock::date;
 use crate::config::{Endpoint, TlsFiles, TlsSettings};
 
-/// The files with the certificate that was made (now, or by a run before).
+/// Returns the TLS files of the self-signed certificate, generating it if it does not exist yet.
 pub(super) fn made(
     files: &TlsFiles,
     folder: &Path,
@@ -63,7 +64,8 @@ fn generate(hosts: Vec<String>, years: u64) -> Result<(String, String), rcgen::E
     Ok((cert.pem(), key.serialize_pem()))
 }
 
-/// *Durability*: on return. A crash never leaves a part of the text under the final name.
+/// Writes a file atomically. *Durability*: on return. A crash never leaves a partial file under the
+/// final name.
 fn write(path: &Path, text: &str, mode: u32) -> std::io::Result<()> {
     let staged = path.with_extension("new");
     let mut file =

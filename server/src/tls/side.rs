@@ -1,4 +1,4 @@
-//! The TLS of one kind of connection, and when its files are read again.
+//! The TLS configuration for either clients or peers, reloaded when its files change.
 
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -18,14 +18,16 @@ use super::verify::{ClientVerifier, Rules, ServerVerifier};
 use super::{TlsError, files};
 use crate::config::{TlsFiles, TlsSettings, TlsVersion};
 
-/// gRPC and HTTP/1.1 share a port. Of two that the client offers, the first is taken.
+/// The ALPN protocols, since gRPC and HTTP/1.1 share a port. If the client offers both, the first
+/// is chosen.
 const PROTOCOLS: [&[u8]; 2] = [b"h2", b"http/1.1"];
 
-/// The TLS of the connections with clients, or with peers.
+/// The TLS state for either client connections or peer connections.
 #[derive(Debug)]
 pub struct TlsSide {
     files: TlsFiles,
-    /// The certificate is self-signed: no CA vouches for it or for a peer's.
+    /// Whether the certificate is self-signed. In that case no CA vouches for it or for a peer's
+    /// certificate.
     made: bool,
     provider: Arc<CryptoProvider>,
     versions: Vec<&'static SupportedProtocolVersion>,
@@ -41,7 +43,7 @@ struct LoadedConfigs {
     configs: Configs,
 }
 
-/// What is made of the files.
+/// The TLS configurations built from the files.
 #[derive(Debug, Clone)]
 struct Configs {
     accepting: Arc<ServerConfig>,
@@ -50,7 +52,7 @@ struct Configs {
 }
 
 impl TlsSide {
-    /// Reads the files. *Errors*: one of them cannot be used.
+    /// Loads the TLS files. *Errors*: a file cannot be used.
     pub(super) fn load(
         files: TlsFiles,
         made: bool,
@@ -69,12 +71,12 @@ impl TlsSide {
         Ok(TlsSide { files, made, provider, versions, watched, revoked, loaded })
     }
 
-    /// The current configuration for incoming connections.
+    /// Returns the current configuration for incoming connections.
     pub fn accepting(&self) -> Arc<ServerConfig> {
         self.current().accepting
     }
 
-    /// The current configuration for outgoing connections.
+    /// Returns the current configuration for outgoing connections.
     pub fn dialling(&self) -> Arc<ClientConfig> {
         self.current().dialling
     }
@@ -89,7 +91,7 @@ impl TlsSide {
         !self.files.skip_client_san
     }
 
-    /// The files and rules, as etcd shows them in its log.
+    /// Formats the files and settings as etcd logs them.
     pub fn shown(&self) -> String {
         let path = |path: &Option<PathBuf>| {
             path.as_ref().map(|path| path.display().to_string()).unwrap_or_default()
@@ -108,14 +110,16 @@ impl TlsSide {
         )
     }
 
-    /// A few questions to the file system, and what was read before while nothing changed.
+    /// Returns the current configurations. Checks the files' metadata, and reloads them only if
+    /// they changed.
     fn current(&self) -> Configs {
         let mut loaded = self.loaded.lock();
         let stamps = Stamps::of(&self.watched);
         if loaded.stamps == stamps {
             return loaded.configs.clone();
         }
-        // Also after a failure: it is said once per change, not once per connection.
+        // Update the metadata even if loading fails, so that the failure is logged once per change,
+        // not once per connection.
         loaded.stamps = stamps;
         match configs(&self.files, self.made, &self.provider, &self.versions, &self.revoked) {
             Ok(configs) => {
@@ -207,7 +211,7 @@ fn roots(files: &TlsFiles, made: bool) -> Result<TrustedCertificates, TlsError> 
     }
 }
 
-/// What both configurations are made of.
+/// The inputs shared by the server and the client configuration.
 struct TlsParts<'a> {
     provider: &'a Arc<CryptoProvider>,
     versions: &'a [&'static SupportedProtocolVersion],

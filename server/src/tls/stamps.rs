@@ -1,4 +1,4 @@
-//! Whether files changed since they were read: by their size, times and number.
+//! Detects whether files changed since they were read, by their size, timestamps and inode number.
 
 use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
@@ -8,12 +8,13 @@ use std::path::{Path, PathBuf};
 /// The change time also reveals a new owner or mode, which may make the file unreadable.
 type Stamp = Option<(u64, i64, i64, i64, i64, u64)>;
 
-/// What several files were like.
+/// A snapshot of the metadata of several files.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct Stamps(Vec<Stamp>);
 
 impl Stamps {
-    /// Asks the file system; a symbolic link is followed, so that exchanging it counts.
+    /// Reads the metadata of the files. Symbolic links are followed, so that repointing a link
+    /// counts as a change.
     pub(super) fn of(files: &[PathBuf]) -> Self {
         Stamps(files.iter().map(|file| stamp(file)).collect())
     }

@@ -16,7 +16,7 @@ use super::certificate::{PeerCertificate, is_valid_for};
 use super::revoked::RevocationList;
 use crate::config::AllowedNames;
 
-/// What is asked of a certificate beside the CA's signature.
+/// The requirements that a certificate must meet in addition to the CA's signature.
 #[derive(Debug)]
 pub(super) struct Rules {
     pub(super) allowed: AllowedNames,
@@ -25,7 +25,8 @@ pub(super) struct Rules {
 
 impl Rules {
     fn check_names(&self, leaf: &CertificateDer<'_>) -> Result<(), CertificateError> {
-        // A certificate that cannot be read would pass the checks of its serial and its addresses.
+        // Reject a certificate that cannot be parsed, because it would pass the checks of its
+        // serial number and addresses.
         let shown = PeerCertificate::read(leaf).ok_or(CertificateError::BadEncoding)?;
         let allowed = match &self.allowed {
             AllowedNames::Any => true,
@@ -34,12 +35,13 @@ impl Rules {
             }
             AllowedNames::Hosts(hosts) => hosts.iter().any(|host| is_valid_for(leaf, host)),
         };
-        // Go's alert for it is "bad certificate", which is what this error is sent as.
+        // This error is sent as the alert "bad certificate", which is what Go sends for a name that
+        // is not allowed.
         if allowed { Ok(()) } else { Err(CertificateError::NotValidForName) }
     }
 }
 
-/// Verifies incoming connections.
+/// Verifies the client certificates of incoming connections.
 #[derive(Debug)]
 pub(super) struct ClientVerifier {
     pub(super) provider: Arc<CryptoProvider>,
@@ -88,7 +90,7 @@ impl ClientCertVerifier for ClientVerifier {
     }
 }
 
-/// Verifies the servers that we dial.
+/// Verifies the server certificates of outgoing connections.
 #[derive(Debug)]
 pub(super) struct ServerVerifier {
     pub(super) trust: ServerTrust,

@@ -77,7 +77,7 @@ pub(crate) async fn grant(
     auth(node).user_grant_role(who.ask(request)).await.expect("granted");
 }
 
-/// Switches authentication on; the root user's token.
+/// Enables authentication and returns the root user's token.
 pub(crate) async fn switch_on(node: &TestMember) -> As {
     let nobody = As::nobody();
     add_user(node, &nobody, "root").await;
@@ -146,7 +146,7 @@ async fn a_password_gives_a_token() {
     node.kv().range(bearer(format!("Bearer {token}"))).await.expect("with its HTTP word");
     let wrong = text(node.kv().range(As::token("abc.1").ask(range("k"))).await);
     assert_eq!(wrong, "etcdserver: invalid auth token");
-    // An index that never comes is not waited for.
+    // A token with an index that the log will never reach is rejected without waiting.
     let mut kv = node.kv();
     let future = kv.range(As::token("abcdefghijklmnop.99999999").ask(range("k")));
     let future = tokio::time::timeout(Duration::from_secs(5), future).await.expect("at once");

@@ -1,4 +1,5 @@
-//! One test for each published way around etcd's permissions, and for what is stricter here.
+//! One test for each published bypass of etcd's permissions, and tests for the cases in which
+//! Engram is stricter.
 
 use std::time::{Duration, Instant};
 
@@ -18,7 +19,8 @@ use crate::support::{PATIENCE, TestMember, eventually, one_with};
 
 const DENIED: &str = "etcdserver: permission denied";
 
-/// A member with authentication on: root, and `ann` who may read `r`, write `w` and both on `b`.
+/// Starts a member with authentication enabled and two users: root, and `ann`, who may read `r`,
+/// write `w`, and read and write `b`.
 async fn guarded() -> (TestMember, As, As) {
     let node = one_with(FLAGS).await;
     let root = switch_on(&node).await;
@@ -42,7 +44,8 @@ fn delete(key: &str) -> pb::DeleteRangeRequest {
     pb::DeleteRangeRequest { key: key.to_owned().into(), ..Default::default() }
 }
 
-/// A transaction in which `operation` stands this many transactions deep, in the other branch.
+/// Builds a transaction with `operation` nested `depth` levels deep, in the failure branch of each
+/// inner transaction.
 fn nested(operation: Operation, depth: usize) -> pb::TxnRequest {
     let mut operations = vec![pb::RequestOp { request: Some(operation) }];
     for _ in 0..depth {
@@ -56,7 +59,7 @@ fn result<T>(answer: Result<T, Status>) -> String {
     answer.map_or_else(|status| status.message().to_owned(), |_| "ok".to_owned())
 }
 
-/// CVE-2026-33343: permissions were not asked for what stands in nested transactions.
+/// CVE-2026-33343: permissions were not checked for operations in nested transactions.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn nested_transactions_are_held_against_permissions() {
     let (node, _, ann) = guarded().await;
@@ -78,7 +81,8 @@ async fn nested_transactions_are_held_against_permissions() {
     assert_eq!(result(node.kv().txn(ann.ask(txn)).await), DENIED);
 }
 
-/// CVE-2026-44283: previous values, and leases of others, inside and outside of transactions.
+/// CVE-2026-44283: reading previous values and using other users' leases needs permission, inside
+/// and outside of transactions.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn previous_values_and_leases_need_their_own_permission() {
     let (node, root, ann) = guarded().await;
@@ -110,7 +114,8 @@ async fn previous_values_and_leases_need_their_own_permission() {
     assert_eq!(result(node.lease().lease_revoke(ann.ask(revoke)).await), DENIED);
 }
 
-/// CVE-2023-32082, CVE-2026-33413: a lease can be used to list keys and to delete them.
+/// CVE-2023-32082, CVE-2026-33413: a lease could be used to list and delete keys without
+/// permission.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn leases_are_no_way_to_their_keys() {
     let (node, root, ann) = guarded().await;
@@ -156,7 +161,7 @@ impl Watch {
     }
 }
 
-/// CVE-2026-73499: a watch without an end was checked as one key.
+/// CVE-2026-73499: a watch with an open-ended range was authorized as if it covered a single key.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_watch_without_an_end_needs_all_that_follows() {
     let (node, _, ann) = guarded().await;
@@ -225,8 +230,8 @@ async fn a_watch_of_a_certificates_user_goes_on_when_users_are_asked_for() {
     assert_eq!((answer.canceled, answer.events.len()), (false, 1), "{answer:?}");
 }
 
-/// Compat: etcd waits for all callers of a member with one watch, and that has the token of the one
-/// that came first: if that token is revoked, the others are refused.
+/// Compat: etcd shares one watch among all waiting callers of a member, and that watch uses the
+/// first caller's token. If that token is revoked, etcd rejects the other callers.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_wait_for_a_lock_goes_by_the_token_of_its_own_caller() {
     let (node, root, ann) = guarded().await;

@@ -1,7 +1,7 @@
 //! Calls every RPC of the descriptors anonymously, with a bad token, as a user and as root.
 //!
-//! A row says who is accepted; those who are not get the text of that column. An RPC without a row
-//! fails the test: what is new must say whom it serves.
+//! Each table row states which callers are accepted; all others must get the matching error. An RPC
+//! without a row fails the test, so a new RPC must declare who may call it.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -17,16 +17,16 @@ use tonic::{Code, Status};
 use crate::auth::{As, FLAGS, add_user, login, switch_on};
 use crate::support::{TestMember, one_with};
 
-/// Who is accepted.
+/// The callers that an RPC accepts.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Audience {
     /// Any caller, with any token.
     Always,
     /// Any caller, except with a bad token.
     Anybody,
-    /// Any user.
+    /// Any authenticated user.
     Users,
-    /// Root, and users with a permission that ours does not have.
+    /// Only root, and users with a permission that the test user lacks.
     Root,
 }
 
@@ -38,7 +38,7 @@ fn key(key: &str) -> bytes::Bytes {
     key.to_owned().into()
 }
 
-/// The requests; those that switch off what is tested come last.
+/// Returns the requests to test. Requests that disable authentication come last.
 fn rows() -> Vec<(&'static str, Vec<u8>, Audience)> {
     use Audience::{Root, Users};
     let mut rows = data_rows();
@@ -214,7 +214,7 @@ fn permission() -> pb::AuthRoleGrantPermissionRequest {
     pb::AuthRoleGrantPermissionRequest { name: "new".into(), perm: Some(perm) }
 }
 
-/// Messages as bytes.
+/// A gRPC codec that passes messages as raw bytes.
 #[derive(Clone, Copy, Default)]
 struct BytesCodec;
 
@@ -255,10 +255,11 @@ impl Decoder for BytesCodec {
     }
 }
 
-/// A stream that has nothing to say yet has let its caller in.
+/// The time after which a stream without any response counts as having accepted its caller.
 const SILENCE: Duration = Duration::from_millis(500);
 
-/// One call as a stream on both sides, which any shape of call understands; its first answer.
+/// Calls an RPC as a bidirectional stream, which works for every call type, and returns the first
+/// response.
 async fn call(
     node: &TestMember,
     who: &As,
@@ -268,7 +269,7 @@ async fn call(
     let mut client = Grpc::new(node.channel.clone());
     client.ready().await.expect("connected");
     let path = format!("/{path}").parse().expect("a path");
-    // Watches and keep-alives end when their client is done asking.
+    // Watches and keep-alives end when their client has finished sending.
     let asked = tokio_stream::iter([request]);
     let first = async {
         let answer = client.streaming(who.ask(asked), path, BytesCodec).await?;
@@ -280,7 +281,8 @@ async fn call(
     }
 }
 
-/// What keeps a caller out, or `None` when the door let it in, whatever became of the call.
+/// Returns the auth error that rejected a caller, or `None` if the caller was accepted, whatever
+/// the result of the call.
 fn kept_out(path: &str, answer: &Result<Option<Vec<u8>>, Status>) -> Option<String> {
     const REFUSALS: [&str; 3] = [
         "etcdserver: user name is empty",
@@ -291,7 +293,7 @@ fn kept_out(path: &str, answer: &Result<Option<Vec<u8>>, Status>) -> Option<Stri
         Err(status) => status.message().to_owned(),
         // Compat: a client that may not observe gets no error; its stream just ends.
         Ok(None) if path.ends_with("/Observe") => return Some("the end".to_owned()),
-        // A refused watch gets the reason in its first response.
+        // A rejected watch gets the reason in its first response.
         Ok(Some(first)) if path.ends_with("/Watch") => {
             let answer = pb::WatchResponse::decode(first.as_slice()).expect("a watch answer");
             answer.cancel_reason
@@ -330,7 +332,7 @@ async fn every_rpc_lets_in_whom_it_should_and_nobody_else() {
     assert!(missing.is_empty(), "no row says whom these serve: {missing:?}");
     assert_eq!(asked.len(), described.len(), "a row for what does not exist");
     for (path, request, open) in rows {
-        // Anew for each row: the rows change users, which ends tokens.
+        // Log in again for each row, because some rows change users, which invalidates tokens.
         let (root, user) = (login(&node, "root").await, login(&node, "user").await);
         let bad = As::token("abcdefghijklmnop.1");
         let callers =
@@ -350,7 +352,7 @@ async fn every_rpc_lets_in_whom_it_should_and_nobody_else() {
     }
 }
 
-/// Every RPC of etcd's published services.
+/// Returns every RPC of etcd's published services.
 fn described() -> BTreeSet<String> {
     let root = concat!(env!("CARGO_MANIFEST_DIR"), "/../proto/messages/proto");
     let names = ["kv", "watch", "lease", "cluster", "maintenance", "auth", "lock", "election"];

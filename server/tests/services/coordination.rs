@@ -1,4 +1,5 @@
-//! Locks and elections as services: who waits, who has the turn, and what is left behind.
+//! The Lock and Election services: who waits, who acquires the lock or leadership, and which keys
+//! remain.
 
 use proto::etcdserverpb as pb;
 use proto::v3electionpb::{
@@ -30,7 +31,7 @@ async fn keys_under(node: &TestMember, prefix: &str) -> i64 {
     node.kv().range(request).await.expect("counted").into_inner().count
 }
 
-/// Waits until this many callers stand in the queue.
+/// Waits until the queue has this many callers.
 async fn queued(node: &TestMember, prefix: &str, count: i64) {
     eventually("callers in the queue", || async {
         (keys_under(node, prefix).await == count).then_some(())

@@ -1,5 +1,5 @@
-//! A member whose state differs is named by the others, and the cluster refuses writes until it is
-//! dealt with.
+//! A member whose state differs gets a CORRUPT alarm, and the cluster rejects writes until the
+//! alarm is cleared.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -108,7 +108,7 @@ async fn the_member_that_differs_is_named_and_writes_are_refused_until_it_is_cle
         member_id,
         alarm: pb::AlarmType::Corrupt as i32,
     };
-    // The leader may still believe the lie, and raise the alarm once more.
+    // The leader may still hold the wrong digest, and raise the alarm once more.
     eventually("writes again", || async {
         nodes[0].maintenance().alarm(disarm).await.expect("cleared");
         put(&nodes[1]).await.ok()

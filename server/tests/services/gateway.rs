@@ -1,4 +1,4 @@
-//! The JSON gateway: single calls, streams, WebSockets, tokens, and what is refused.
+//! The JSON gateway: unary calls, streams, WebSockets, tokens and rejected requests.
 
 use futures::{SinkExt as _, StreamExt as _};
 use tokio::io::{AsyncBufReadExt as _, AsyncReadExt as _, AsyncWriteExt as _, BufReader};
@@ -9,7 +9,7 @@ use tokio_tungstenite::tungstenite::client::IntoClientRequest as _;
 use crate::auth;
 use crate::support::{TestMember, cluster, http, one, one_with};
 
-/// One POST; the code, the headers and the body.
+/// Sends a POST and returns the status code, the headers and the body.
 async fn post_with(
     node: &TestMember,
     path: &str,
@@ -35,7 +35,7 @@ async fn post(node: &TestMember, path: &str, body: &str) -> (u16, String) {
     (code, body)
 }
 
-/// An answer's body without its header, which holds ids.
+/// Returns a JSON response body without its `header` field, whose IDs vary.
 fn without_header(body: &str) -> &str {
     let rest = body.strip_prefix("{\"header\":{").unwrap_or(body);
     rest.split_once('}').map_or(rest, |(_, rest)| rest)

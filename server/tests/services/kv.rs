@@ -150,7 +150,7 @@ async fn compaction_hides_old_revisions() {
     assert_eq!(refusal(again), (Code::OutOfRange, text.to_owned()));
 }
 
-/// All pieces merged.
+/// Reads a RangeStream and returns the merged response and the number of chunks.
 async fn streamed(node: &TestMember, request: pb::RangeRequest) -> (pb::RangeResponse, usize) {
     let mut stream = node.kv().range_stream(request).await.expect("opened").into_inner();
     let (mut merged, mut pieces) = (pb::RangeResponse::default(), 0);

@@ -114,7 +114,7 @@ async fn any_member_keeps_leases_alive_through_the_leader() {
     assert!(time_to_live(follower, 5).await.ttl >= 58);
 }
 
-/// Heartbeats of this member that were answered, by its own metrics.
+/// Returns the number of this member's heartbeats that got a response, according to its metrics.
 async fn heartbeats(node: &TestMember) -> u64 {
     let (_, page) = http(&node.address, "GET", "/metrics").await;
     let counts = page.lines().filter_map(|line| {
@@ -139,7 +139,8 @@ async fn renewals_one_after_the_other_ask_no_quorum() {
         let answer = answers.next().await.expect("an answer").expect("no error");
         assert_eq!(answer.ttl, 60);
     }
-    // Those that the leader sends at each interval go on. Asked for each renewal, it sends two.
+    // The periodic heartbeats continue. Confirming each renewal with a quorum would add two
+    // heartbeats per renewal.
     let sent = heartbeats(leader).await - before;
     assert!(sent < RENEWALS, "{sent} heartbeats for {RENEWALS} renewals");
 }
@@ -159,16 +160,17 @@ async fn a_new_leader_keeps_time_for_the_leases_of_the_old_one() {
     assert_eq!(other.get("a").await, None);
 }
 
-/// What the log says is left of a lease; 0: its whole time.
+/// Returns the checkpointed remaining TTL of a lease, or 0 if it has its full TTL.
 fn checkpointed(node: &TestMember, id: i64) -> i64 {
     let lease = node.member.reader().lease(store::LeaseId(id));
     lease.expect("the lease is there").remaining_ttl_s
 }
 
-/// Grants lease 5 for 1000 s, and lets 310 s pass.
+/// Grants lease 5 with a TTL of 1000 s, and advances the clock by 310 s.
 async fn grant_and_step(node: &TestMember, clock: &SteppedClock) {
     grant(node, 5, 1000).await;
-    // A new leader may grant before it sets deadlines; it answers this only afterwards.
+    // A new leader may grant a lease before it tracks deadlines. This call returns only once it
+    // does.
     time_to_live(node, 5).await;
     clock.step(Duration::from_secs(310));
 }
@@ -199,7 +201,7 @@ async fn the_remaining_time_survives_a_restart_and_a_renewal_clears_it() {
     assert!(left.ttl >= 1000, "a leader after the renewal gives it {} s", left.ttl);
 }
 
-/// Moves the office to the next member; who that is.
+/// Transfers leadership to the next member and returns that member's index.
 async fn move_office(nodes: &[TestMember]) -> usize {
     let leader = eventually("a leader", || async { leader_of(nodes) }).await;
     let next = (leader + 1) % nodes.len();
@@ -227,7 +229,7 @@ async fn a_new_leader_of_three_goes_on_with_the_time_that_was_left() {
     })
     .await;
     assert!((690..=692).contains(&left), "{left} of 1000 s are left at the new leader");
-    // A renewal, asked from a follower, clears it for the leader after that.
+    // A renewal sent through a follower clears the checkpoint for the next leader.
     assert_eq!(keep_alive(&nodes[(leader + 1) % 3], 5).await, 1000);
     all_have(0).await;
     move_office(&nodes).await;

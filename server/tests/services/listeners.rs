@@ -1,4 +1,4 @@
-//! What is common to all calls and pages: unknown paths, metadata, health, metrics.
+//! Behavior common to all RPCs and HTTP endpoints: unknown paths, metadata, health and metrics.
 
 mod http2;
 
@@ -138,7 +138,7 @@ async fn pages_answer_as_etcds() {
         let refused = http(&node.address, "POST", path).await;
         assert_eq!(refused, (405, "Method Not Allowed\n".to_owned()), "{path}");
     }
-    // Compat: etcd does not look at the method here.
+    // Compat: etcd ignores the HTTP method on `/metrics`.
     assert_eq!(http(&node.address, "POST", "/metrics").await.0, 200);
     assert_eq!(http(&node.address, "OPTIONS", "/bogus").await, (200, String::new()));
     let (code, body) = http(&node.address, "GET", "//health").await;
@@ -181,7 +181,7 @@ async fn metrics_have_etcds_names_from_the_first_scrape() {
     http(&node.address, "GET", "/livez").await;
     let (code, page) = http(&node.address, "GET", "/metrics").await;
     assert_eq!(code, 200);
-    // Compat: labels are in etcd's order, and a type has the family's full name.
+    // Compat: labels are in etcd's order, and a `# TYPE` line has the family's full name.
     let put = "grpc_method=\"Put\",grpc_service=\"etcdserverpb.KV\",grpc_type=\"unary\"";
     let watch =
         "grpc_method=\"Watch\",grpc_service=\"etcdserverpb.Watch\",grpc_type=\"bidi_stream\"";
@@ -269,7 +269,7 @@ async fn calls_that_ask_for_a_leader_are_refused_without_one_and_streams_end() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_stop_does_not_end_a_snapshot_in_flight() {
     let node = one().await;
-    // A call without a connection has no time limit when the member stops.
+    // An in-process call has no connection, so it has no time limit when the member stops.
     let mut client = MaintenanceClient::new(engram_server::client_service(&node.member));
     let mut stream = client.snapshot(pb::SnapshotRequest {}).await.expect("begun").into_inner();
     node.member.stop().await;

@@ -1,4 +1,4 @@
-//! The services and pages of a member, as any client of its port sees them.
+//! Tests of a member's gRPC services and HTTP endpoints through its client port.
 
 mod auth;
 mod auth_advisories;

@@ -1,5 +1,5 @@
-//! Members join, are promoted, move and leave, as a client of any member sees it. Every refusal was
-//! asked from etcd 3.7.3 first.
+//! Adding, promoting, updating and removing members, as a client of any member sees it. Every
+//! expected error was first checked against etcd 3.7.3.
 
 use proto::etcdserverpb as pb;
 use raft::MemoryNetwork;
@@ -7,7 +7,7 @@ use tonic::{Code, Status};
 
 use crate::support::{self, TestMember, eventually, one, peer_url};
 
-/// Members of a test are changed right after their start.
+/// Flags that let a test change the membership right after the cluster starts.
 const AT_ONCE: &str = "--strict-reconfig-check=false --election-timeout 3000";
 
 /// A long election timeout, as in [`AT_ONCE`], so that a busy machine causes no elections.
@@ -51,7 +51,7 @@ fn assert_refused<T: std::fmt::Debug>(answer: Result<T, Status>, code: Code, tex
     assert_eq!((refused.code(), refused.message()), (code, text));
 }
 
-/// The members by whether they lead: the leader, then the others.
+/// Returns the leader and the followers.
 async fn by_office(nodes: &[TestMember]) -> (&TestMember, Vec<&TestMember>) {
     let leader =
         eventually("a leader", || async { nodes.iter().find(|n| n.member.leadership().is_leader) });
@@ -92,7 +92,7 @@ async fn refusals_have_etcds_words_and_codes() {
     assert_refused(refused, Code::FailedPrecondition, taken);
     assert_eq!(remove(&node, learner.id).await.expect("removed").members.len(), 1);
     assert_refused(remove(&node, learner.id).await, Code::NotFound, NOT_FOUND);
-    // The same URL again is another member.
+    // Adding the same URL again creates a member with a new ID.
     let again = add(&node, "http://127.0.0.1:77", true).await.expect("added");
     assert_ne!(again.member.expect("the one added").id, learner.id);
 }
@@ -186,7 +186,7 @@ async fn members_that_just_started_are_an_unhealthy_cluster_but_one_alone_grows(
     let added = added.expect("the one added");
     assert_eq!((added.name.as_str(), added.is_learner), ("", false), "an unstarted voter");
     one.put("a", "1").await;
-    // Compat: etcd asks how far a member is before it asks whether it is a learner.
+    // Compat: etcd checks a member's progress before it checks whether the member is a learner.
     let behind = "etcdserver: can only promote a learner member which is in sync with leader";
     assert_refused(promote(&one, added.id).await, Code::FailedPrecondition, behind);
     let few = "etcdserver: re-configuration failed due to not enough started members";

@@ -1,4 +1,4 @@
-//! Maintenance.Snapshot: a database of etcd's kind in pieces, with its checksum.
+//! Maintenance.Snapshot: an etcd database file sent in chunks, followed by its checksum.
 
 use bbolt::etcd::{contents, each_change};
 use bbolt::{BboltError, Database, check_trailer};
@@ -6,7 +6,7 @@ use proto::etcdserverpb as pb;
 
 use crate::support::{TestMember, cluster, eventually, one, one_with};
 
-/// The whole file as a client puts it together, and the pieces' sizes.
+/// Downloads a snapshot and returns the whole file and the size of each chunk.
 async fn saved(node: &TestMember) -> (Vec<u8>, Vec<usize>) {
     let mut stream =
         node.maintenance().snapshot(pb::SnapshotRequest {}).await.expect("begun").into_inner();

@@ -1,5 +1,5 @@
-//! Members in this process, over memory engines, memory logs and a memory network, with real client
-//! ports: what a test sees is what any etcd client sees.
+//! Runs members in this process, with in-memory engines, logs and network but real client ports, so
+//! that a test sees what any etcd client sees.
 
 use std::collections::BTreeMap;
 use std::future::Future;
@@ -24,10 +24,11 @@ use services::v3lockpb::lock_client::LockClient;
 use store::engine::MemoryEngines;
 use tonic::transport::Channel;
 
-/// Long enough for a loaded machine; nothing waits this long when things work.
+/// The timeout for test waits. It is long enough for a loaded machine, and is never reached when
+/// things work.
 pub(crate) const PATIENCE: Duration = Duration::from_secs(20);
 
-/// One member with its client port.
+/// A test member and its client port.
 pub(crate) struct TestMember {
     pub(crate) member: Arc<Member>,
     pub(crate) address: String,
@@ -91,7 +92,7 @@ impl TestMember {
 pub(crate) struct SteppedClock(std::sync::Mutex<Duration>);
 
 impl SteppedClock {
-    /// Lets time pass.
+    /// Advances the clock.
     pub(crate) fn step(&self, by: Duration) {
         *self.0.lock().expect("no holder panics") += by;
     }
@@ -103,11 +104,11 @@ impl Clock for SteppedClock {
     }
 }
 
-/// What outlives a member that is stopped and started again, and its clock.
+/// The storage that survives a restart of a member, and the member's clock.
 pub(crate) struct MemberDisks {
     engines: Arc<MemoryEngines>,
     log_files: Arc<dyn LogFiles>,
-    /// Whether a call of the log files may block.
+    /// Whether operations on the log files may block.
     log_blocks: bool,
     clock: Arc<dyn Clock>,
     publish_gate: Option<PublishGate>,
@@ -120,46 +121,46 @@ impl MemberDisks {
         MemberDisks { engines, log_files, log_blocks: false, clock, publish_gate: None }
     }
 
-    /// The same disks under another clock.
+    /// Returns the same disks with another clock.
     pub(crate) fn under(self, clock: Arc<dyn Clock>) -> Self {
         MemberDisks { clock, ..self }
     }
 }
 
-/// One member alone on this ground, ready.
+/// Starts a single-member cluster on these disks and waits until it is ready.
 pub(crate) async fn one_on(ground: &MemberDisks) -> TestMember {
     one_on_with(ground, "").await
 }
 
-/// One member alone on this ground with more flags, ready.
+/// Starts a single-member cluster on these disks with extra flags, and waits until it is ready.
 pub(crate) async fn one_on_with(ground: &MemberDisks, flags: &str) -> TestMember {
     let member = start_on(&MemoryNetwork::new(), 1, 0, flags, ground).await;
     member.ready().await.expect("the member gets ready");
     serve(member).await
 }
 
-/// One member alone, ready.
+/// Starts a single-member cluster and waits until it is ready.
 pub(crate) async fn one() -> TestMember {
     one_with("").await
 }
 
-/// One member alone with more flags, ready.
+/// Starts a single-member cluster with extra flags and waits until it is ready.
 pub(crate) async fn one_with(flags: &str) -> TestMember {
     let mut nodes = cluster_with(1, flags).await;
     nodes.remove(0)
 }
 
-/// Several members, ready.
+/// Starts a cluster of `size` members and waits until all are ready.
 pub(crate) async fn cluster(size: usize) -> Vec<TestMember> {
     cluster_with(size, "").await
 }
 
-/// Several members with more flags, ready.
+/// Starts a cluster of `size` members with extra flags and waits until all are ready.
 pub(crate) async fn cluster_with(size: usize, flags: &str) -> Vec<TestMember> {
     cluster_on(&MemoryNetwork::new(), size, flags).await
 }
 
-/// Several members whose leases go by this clock, ready.
+/// Starts a cluster whose leases use this clock, and waits until all members are ready.
 pub(crate) async fn cluster_under(clock: &Arc<SteppedClock>, size: usize) -> Vec<TestMember> {
     let network = MemoryNetwork::new();
     let mut started = Vec::new();
@@ -211,7 +212,7 @@ impl raft::Publisher for GatedPublisher {
     }
 }
 
-/// Several members on a network that more may join.
+/// Starts a cluster on a given network, which more members can join later.
 pub(crate) async fn cluster_on(
     network: &MemoryNetwork,
     size: usize,
@@ -237,12 +238,13 @@ async fn start(network: &MemoryNetwork, size: usize, at: usize, flags: &str) -> 
     start_on(network, size, at, flags, &MemberDisks::new(SystemClock::shared())).await
 }
 
-/// The peer URL of a member by its number.
+/// Returns the peer URL of the member with this index.
 pub(crate) fn peer_url(at: usize) -> String {
     format!("http://127.0.0.1:{}", 1000 + at)
 }
 
-/// The last of `size` members, added to the others before under this id; ready.
+/// Starts the last of `size` members, which was already added to the cluster under `id`, and waits
+/// until it is ready.
 pub(crate) async fn join(network: &MemoryNetwork, size: usize, id: u64) -> TestMember {
     let (flags, ground) =
         ("--initial-cluster-state existing", MemberDisks::new(SystemClock::shared()));
@@ -325,7 +327,7 @@ async fn serve(member: Arc<Member>) -> TestMember {
     TestMember { member, address, channel }
 }
 
-/// Asks again until the answer is there.
+/// Polls until the closure returns a value. Panics after the test timeout.
 pub(crate) async fn eventually<T, F: Future<Output = Option<T>>>(
     what: &str,
     ask: impl Fn() -> F,
@@ -341,7 +343,7 @@ pub(crate) async fn eventually<T, F: Future<Output = Option<T>>>(
     }
 }
 
-/// One HTTP/1.1 request; the code and the body.
+/// Sends one HTTP/1.1 request and returns the status code and the body.
 pub(crate) async fn http(address: &str, method: &str, path: &str) -> (u16, String) {
     use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
     let mut stream = tokio::net::TcpStream::connect(address).await.expect("the port is open");

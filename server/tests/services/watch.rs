@@ -165,7 +165,8 @@ async fn the_size_of_fragments_follows_the_request_limit() {
 /// Pauses a watcher during 30 large writes and a compaction. Returns how many events it then gets.
 async fn events_after_a_pause(flags: &str) -> usize {
     let node = one_with(flags).await;
-    // On a connection of its own, the unread stream cannot use up the window of the writes.
+    // The watcher uses its own connection, so that its unread stream cannot exhaust the
+    // flow-control window of the writes.
     let endpoint = Channel::from_shared(format!("http://{}", node.address)).expect("a valid URL");
     let channel = endpoint.initial_stream_window_size(65_535).connect().await.expect("connected");
     let mut stream = TestStream::open_on(WatchClient::new(channel)).await;

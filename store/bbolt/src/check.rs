@@ -1,21 +1,21 @@
-//! The whole file at once: what `bbolt check` looks at.
+//! Checks the consistency of a whole file, as `bbolt check` does.
 //!
-//! Invariants checked: every page in use belongs to exactly one bucket, to the list of free pages
-//! or to the two meta pages, and is not free as well; every free page is listed once, where the
-//! file keeps a list; keys rise.
+//! Invariants checked: every page in use belongs to exactly one bucket, to the freelist or to the
+//! two meta pages, and is not also free; every free page is listed once, if the file has a
+//! freelist; keys are in ascending order.
 
 use crate::error::BboltError;
 use crate::pages::Pages;
 use crate::reader::{Bucket, BucketValue, Database};
 use crate::source::ByteSource;
 
-/// How deep buckets may lie in buckets. etcd's lie in the root.
+/// The maximum nesting depth of buckets. etcd's buckets are all at the top level.
 const NESTED_MAX: usize = 16;
 
 impl<S: ByteSource> Database<S> {
-    /// Reads every page and checks how they hang together.
+    /// Reads every page and checks that the pages are consistent with each other.
     ///
-    /// *Errors*: the first thing that is wrong. *Units*: it takes a bit of memory for each page.
+    /// *Errors*: the first inconsistency found. *Units*: needs one bit of memory per page.
     pub fn check(&self) -> Result<(), BboltError> {
         let mut seen = Pages::new(self.meta.pages);
         for meta in 0..2 {

@@ -1,6 +1,6 @@
-//! What can be wrong with a database file, and where.
+//! The errors of reading and writing a database file.
 
-/// Why a file is not read, or not written.
+/// An error in reading or writing a bbolt file.
 #[derive(Debug, thiserror::Error)]
 pub enum BboltError {
     /// Reading or writing the file failed.
@@ -9,26 +9,26 @@ pub enum BboltError {
     /// The file is not a bbolt database: it is too short, or both meta pages are invalid.
     #[error("not a bbolt database: {0}")]
     NotADatabase(String),
-    /// A page contradicts itself or another one. A retry never helps.
+    /// A page is inconsistent in itself or with another page. Retrying does not help.
     #[error("page {page}: {what}")]
     Damaged {
         /// The page's number.
         page: u64,
-        /// What is wrong with it.
+        /// A description of the damage.
         what: String,
     },
-    /// Rows that are not etcd's.
+    /// A bucket has an entry that is not in etcd's format.
     #[error("bucket {bucket}: {what}")]
     Row {
         /// The bucket's name.
         bucket: &'static str,
-        /// What is wrong with the row.
+        /// A description of the problem with the entry.
         what: String,
     },
-    /// The checksum at the end of a snapshot is missing or differs.
+    /// The checksum at the end of a snapshot is missing or does not match.
     #[error("{0}")]
     Checksum(String),
-    /// The caller gave rows that are not in order, or are too large.
+    /// The caller passed entries that are out of order or too large.
     #[error("cannot write: {0}")]
     Unwritable(String),
 }

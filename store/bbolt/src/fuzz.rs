@@ -1,11 +1,11 @@
 //! The fuzzing entry point: no input may cause a panic.
 //!
-//! An input's first byte says what the rest is: a file; a file whose meta pages' checksums are put
-//! right here, since no fuzzer guesses them; or rows that are laid out here in a file, since no
-//! fuzzer keeps pages sound while it changes what lies in them.
+//! The first byte of an input selects how the rest is used: as a file; as a file whose meta page
+//! checksums are repaired first, because a fuzzer cannot guess them; or as entries that are written
+//! into a valid file, because a fuzzer cannot keep pages valid while it mutates their contents.
 //!
 //! ```text
-//! rows  bucket u8, key's length u8, value's length u16, key, value; again and again
+//! rows  bucket u8, key length u8, value length u16, key, value; repeated
 //! ```
 
 use std::collections::BTreeMap;
@@ -18,7 +18,7 @@ use crate::reader::{Database, SECOND_META};
 use crate::trailer::check_trailer;
 use crate::writer::BboltWriter;
 
-/// The buckets that rows are laid out in, by number.
+/// The buckets into which fuzzed entries are written, indexed by bucket number.
 pub const FUZZ_BUCKETS: [&str; 11] = [
     names::KEY,
     names::META,
@@ -33,7 +33,7 @@ pub const FUZZ_BUCKETS: [&str; 11] = [
     "of somebody else",
 ];
 
-/// Does with the bytes whatever this room can do with a file.
+/// Runs every read operation of this crate on the fuzzer's input.
 pub fn fuzz_read(data: &[u8]) {
     let Some((how, rest)) = data.split_first() else { return };
     match how % 3 {
@@ -53,7 +53,7 @@ pub fn fuzz_read(data: &[u8]) {
     }
 }
 
-/// A file of these rows; of two with one key the later one counts.
+/// Builds a file from encoded entries. If two entries have the same key, the later one wins.
 fn laid_out(mut rest: &[u8]) -> Result<Vec<u8>, BboltError> {
     let mut buckets: BTreeMap<&str, BTreeMap<&[u8], &[u8]>> = BTreeMap::new();
     while let [bucket, key, low, high, more @ ..] = rest {
@@ -71,7 +71,8 @@ fn laid_out(mut rest: &[u8]) -> Result<Vec<u8>, BboltError> {
     Ok(writer.finish()?.0.into_inner())
 }
 
-/// Puts every meta page right: at the beginning, and wherever the second one may be.
+/// Repairs the checksums of the meta pages: at the start of the file, and at every offset where the
+/// second may be.
 fn seal(file: &mut [u8]) {
     for offset in [0].into_iter().chain(SECOND_META) {
         let page = usize::try_from(offset).ok().and_then(|offset| file.get_mut(offset..));

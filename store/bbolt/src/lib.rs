@@ -1,11 +1,12 @@
-//! etcd's database file: bbolt's pages and buckets, read and written, and etcd's rows in them.
+//! Reads and writes etcd's database file: bbolt's pages and buckets, and etcd's entries in them.
 //!
-//! - [`Database`] reads a file, whatever its bytes are: what is wrong is an error, never a panic
-//!   and never more memory than a page of each level.
-//! - [`BboltWriter`] makes a file from sorted rows in one pass.
-//! - [`etcd`] knows what lies in which bucket.
+//! - [`Database`] reads a file with arbitrary contents: invalid data causes an error, never a
+//!   panic, and memory use is limited to one page per tree level.
+//! - [`BboltWriter`] creates a file from sorted entries in one pass.
+//! - [`etcd`] knows the contents of each bucket.
 //!
-//! Must not know: our own store, the log, sockets, clocks.
+//!
+//! Must not know: Engram's store, the log, sockets, clocks.
 
 mod check;
 mod error;

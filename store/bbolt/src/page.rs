@@ -14,12 +14,12 @@
 
 use std::ops::Range;
 
-/// *Units*: bytes of a page's header, and of each kind of element.
+/// The sizes of a page header and of each kind of element. *Units*: bytes.
 pub(crate) const HEADER_BYTES: usize = 16;
 pub(crate) const ELEMENT_BYTES: usize = 16;
 pub(crate) const BUCKET_BYTES: usize = 16;
 const META_BYTES: usize = 64;
-/// A meta page's beginning: all that is read of one before its page size is known.
+/// The size of the start of a meta page, which is all that is read before the page size is known.
 pub(crate) const META_PAGE_BYTES: usize = HEADER_BYTES + META_BYTES;
 
 pub(crate) const BRANCH: u16 = 0x01;
@@ -27,15 +27,15 @@ pub(crate) const LEAF: u16 = 0x02;
 pub(crate) const META: u16 = 0x04;
 pub(crate) const FREELIST: u16 = 0x10;
 
-/// A leaf row that is a bucket.
+/// The flag of a leaf element whose value is a bucket.
 pub(crate) const BUCKET_ROW: u32 = 0x01;
 
 const MAGIC: u32 = 0xED0C_DAED;
 const VERSION: u32 = 2;
-/// In the place of the freelist's page: none is kept.
+/// The freelist page ID that means that the file stores no freelist.
 pub(crate) const NO_FREELIST: u64 = u64::MAX;
 
-/// *Units*: bytes; what an operating system may call a page.
+/// The range of plausible operating system page sizes. *Units*: bytes.
 const PAGE_BYTES: std::ops::RangeInclusive<u32> = 512..=65_536;
 
 fn u16_at(bytes: &[u8], at: usize) -> u16 {
@@ -50,13 +50,13 @@ pub(crate) fn u64_at(bytes: &[u8], at: usize) -> u64 {
     u64::from_le_bytes(bytes[at..at + 8].try_into().expect("the range has eight bytes"))
 }
 
-/// A page's first sixteen bytes.
+/// The 16-byte header of a page.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Header {
     pub(crate) id: u64,
     pub(crate) flags: u16,
     pub(crate) count: u16,
-    /// How many pages more belong to this one.
+    /// The number of following pages that belong to this page.
     pub(crate) overflow: u32,
 }
 
@@ -80,19 +80,19 @@ impl Header {
     }
 }
 
-/// What a meta page says of the whole file.
+/// The contents of a meta page, which describes the whole file.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Meta {
     pub(crate) page_bytes: u32,
     pub(crate) root: u64,
     pub(crate) freelist: u64,
-    /// How many pages are in use: those at and above this number are not.
+    /// The number of pages in use. Pages with this ID or higher are unused.
     pub(crate) pages: u64,
     pub(crate) transaction: u64,
 }
 
 impl Meta {
-    /// Decodes the start of a meta page. *Errors*: why it is invalid.
+    /// Decodes the start of a meta page. *Errors*: the reason why the page is invalid.
     pub(crate) fn decode(page: &[u8; META_PAGE_BYTES]) -> Result<Self, String> {
         let meta = &page[HEADER_BYTES..];
         if !Self::is_one(page) {
@@ -112,20 +112,20 @@ impl Meta {
         Ok(Self { page_bytes, root, freelist, pages, transaction: u64_at(meta, 48) })
     }
 
-    /// Whether the page begins as a meta page does.
+    /// Returns whether the page has the magic number of a meta page.
     pub(crate) fn is_one(page: &[u8; META_PAGE_BYTES]) -> bool {
         u32_at(page, HEADER_BYTES) == MAGIC
     }
 
-    /// Puts a meta page's checksum right, whatever else it says: for fuzzers, which cannot guess
-    /// it.
+    /// Recomputes the checksum of a meta page, regardless of its contents. Fuzzers need this,
+    /// because they cannot guess it.
     pub(crate) fn seal(page: &mut [u8; META_PAGE_BYTES]) {
         let meta = &mut page[HEADER_BYTES..];
         let checksum = fnv1a(&meta[..56]);
         meta[56..].copy_from_slice(&checksum.to_le_bytes());
     }
 
-    /// The whole beginning of meta page `id`.
+    /// Encodes the start of meta page `id`, including the page header.
     pub(crate) fn encode(&self, id: u64) -> [u8; META_PAGE_BYTES] {
         let mut page = [0; META_PAGE_BYTES];
         let header = Header { id, flags: META, count: 0, overflow: 0 };
@@ -143,39 +143,39 @@ impl Meta {
     }
 }
 
-/// FNV-1a with 64 bits (Fowler, Noll, Vo): bbolt's checksum of a meta page.
+/// Computes the 64-bit FNV-1a hash, which bbolt uses as the checksum of a meta page.
 fn fnv1a(bytes: &[u8]) -> u64 {
     bytes.iter().fold(0xcbf2_9ce4_8422_2325, |hash, byte| {
         (hash ^ u64::from(*byte)).wrapping_mul(0x0100_0000_01b3)
     })
 }
 
-/// A row of a leaf.
+/// A key-value entry of a leaf page.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct LeafRow<'a> {
     pub(crate) is_bucket: bool,
     pub(crate) key: &'a [u8],
     pub(crate) value: &'a [u8],
-    /// Where key and value lie in the page.
+    /// The byte range of the key and value in the page.
     pub(crate) place: Range<usize>,
 }
 
-/// A child of a branch.
+/// A child pointer of a branch page.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct BranchChild<'a> {
-    /// The smallest key below.
+    /// The smallest key in the child's subtree.
     pub(crate) key: &'a [u8],
     pub(crate) page: u64,
-    /// Where the key lies in the page.
+    /// The byte range of the key in the page.
     pub(crate) place: Range<usize>,
 }
 
-/// Where the keys and values of a page with `count` elements may begin.
+/// Returns the offset at which keys and values may begin in a page with `count` elements.
 pub(crate) fn elements_end(count: usize) -> usize {
     HEADER_BYTES + count * ELEMENT_BYTES
 }
 
-/// Row `index` of a leaf page; `None` when it reaches over the page's end.
+/// Returns entry `index` of a leaf page, or `None` if it extends past the end of the page.
 pub(crate) fn leaf_row(page: &[u8], index: usize) -> Option<LeafRow<'_>> {
     let at = element_at(page, index)?;
     let key_from = at.checked_add(u32_at(page, at + 4) as usize)?;
@@ -189,7 +189,7 @@ pub(crate) fn leaf_row(page: &[u8], index: usize) -> Option<LeafRow<'_>> {
     })
 }
 
-/// Child `index` of a branch page; `None` when it reaches over the page's end.
+/// Returns child `index` of a branch page, or `None` if it extends past the end of the page.
 pub(crate) fn branch_child(page: &[u8], index: usize) -> Option<BranchChild<'_>> {
     let at = element_at(page, index)?;
     let key_from = at.checked_add(u32_at(page, at) as usize)?;
@@ -198,7 +198,7 @@ pub(crate) fn branch_child(page: &[u8], index: usize) -> Option<BranchChild<'_>>
     Some(BranchChild { key, page: u64_at(page, at + 8), place: key_from..key_to })
 }
 
-/// Where an element begins, if the page holds all of it.
+/// Returns the offset of an element, if the whole element is within the page.
 fn element_at(page: &[u8], index: usize) -> Option<usize> {
     let at = index.checked_mul(ELEMENT_BYTES)?.checked_add(HEADER_BYTES)?;
     (at.checked_add(ELEMENT_BYTES)? <= page.len()).then_some(at)
@@ -212,7 +212,7 @@ mod tests {
     fn a_meta_page_is_golden() {
         let meta = Meta { page_bytes: 4096, root: 3, freelist: 2, pages: 4, transaction: 1 };
         let page = meta.encode(1);
-        // The first meta page of a database that bbolt just made, except for its number.
+        // The first meta page of a database freshly created by bbolt, except for its page ID.
         let golden = [
             1, 0, 0, 0, 0, 0, 0, 0, 4, 0, 0, 0, 0, 0, 0, 0, 0xed, 0xda, 0x0c, 0xed, 2, 0, 0, 0, 0,
             0x10, 0, 0, 0, 0, 0, 0, 3, 0, 0, 0, 0, 0, 0, 0,

@@ -1,6 +1,6 @@
 //! A set of pages: one bit for each page of a file.
 
-/// See the module's page.
+/// A set of page IDs, stored as one bit per page of a file.
 #[derive(Debug)]
 pub(crate) struct Pages {
     bits: Vec<u64>,
@@ -8,7 +8,8 @@ pub(crate) struct Pages {
 }
 
 impl Pages {
-    /// None of `pages` pages, a number that the file's length was compared with.
+    /// Creates an empty set for a file of `pages` pages. The caller has checked this number against
+    /// the file's length.
     pub(crate) fn new(pages: u64) -> Self {
         let words = usize::try_from(pages.div_ceil(64)).expect("a file's pages are counted");
         Self { bits: vec![0; words], pages }
@@ -26,7 +27,7 @@ impl Pages {
         new
     }
 
-    /// The first page that is not in the set.
+    /// Returns the first page that is not in the set.
     pub(crate) fn first_missing(&self) -> Option<u64> {
         let word = self.bits.iter().position(|word| *word != u64::MAX)?;
         let page = word as u64 * 64 + u64::from(self.bits[word].trailing_ones());

@@ -1,9 +1,9 @@
 //! Reads a database file, which may be corrupt but must not be written meanwhile.
 //!
-//! Invariants: a page is read at most once in a walk, so that cycles end it; a page is never longer
-//! than [`PAGE_BYTES_MAX`] and a tree never deeper than [`DEPTH_MAX`], so that memory is bounded;
-//! keys rise within a bucket, as bbolt's own check demands. What breaks one is an error that names
-//! the page.
+//! Invariants: a traversal reads each page at most once, so that a cycle ends it; a page is never
+//! longer than [`PAGE_BYTES_MAX`] and a tree never deeper than [`DEPTH_MAX`], so that memory is
+//! bounded; keys ascend within a bucket, as bbolt's own check requires. A violation is an error
+//! that names the page.
 
 use crate::error::BboltError;
 use crate::page::{
@@ -13,12 +13,15 @@ use crate::page::{
 use crate::pages::Pages;
 use crate::source::ByteSource;
 
-/// *Units*: bytes. The longest page, with all that overflows from it: a row is never longer.
+/// The maximum size of a page including its overflow pages, which also limits the size of an entry.
+/// *Units*: bytes.
 pub const PAGE_BYTES_MAX: u64 = 256 << 20;
-/// How deep a tree may be: 64 levels of two children each are more pages than there are.
+/// The maximum depth of a tree. 64 levels with two children each would need more pages than a file
+/// can have.
 pub const DEPTH_MAX: usize = 64;
 
-/// *Units*: bytes; the places where the second meta page may begin when the first is not sound.
+/// The offsets at which the second meta page may start, tried when the first is invalid. *Units*:
+/// bytes.
 pub(crate) const SECOND_META: [u64; 8] = [512, 1024, 2048, 4096, 8192, 16_384, 32_768, 65_536];
 
 /// A bbolt file, opened for reading.
@@ -28,7 +31,7 @@ pub struct Database<S> {
     pub(crate) meta: Meta,
 }
 
-/// A bucket: a tree of its own, or a page inside its parent's row.
+/// A bucket, stored either as its own tree or inline in its parent's entry.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Bucket(Root);
 
@@ -38,22 +41,23 @@ enum Root {
     Inline(Vec<u8>),
 }
 
-/// What a key of a bucket leads to.
+/// The value of a key in a bucket.
 #[derive(Debug)]
 pub enum BucketValue<'a> {
-    /// Bytes.
+    /// A plain byte value.
     Value(&'a [u8]),
-    /// Another bucket.
+    /// A nested bucket.
     Bucket(Bucket),
 }
 
-/// Takes a bucket's rows, in the order of keys, or refuses one.
+/// A visitor that receives a bucket's entries in key order. It can stop the traversal by returning
+/// an error.
 pub type VisitRow<'a, E> = &'a mut dyn FnMut(&[u8], BucketValue<'_>) -> Result<(), E>;
 
 impl<S: ByteSource> Database<S> {
-    /// Finds the newer of the two meta pages that is sound.
+    /// Opens a database, using the newer of its valid meta pages.
     ///
-    /// *Errors*: neither is, or the file is shorter than it says.
+    /// *Errors*: neither meta page is valid, or the file is shorter than the meta page states.
     pub fn open(source: S) -> Result<Self, BboltError> {
         let length = source.length()?;
         let first = meta_at(&source, 0, length)?;
@@ -75,17 +79,18 @@ impl<S: ByteSource> Database<S> {
         Ok(Self { source, meta })
     }
 
-    /// *Units*: bytes of all pages in use, which a copy of the file needs.
+    /// Returns the total size of all pages in use, which is the size that a copy of the file needs.
+    /// *Units*: bytes.
     pub fn bytes(&self) -> u64 {
         self.meta.pages.saturating_mul(u64::from(self.meta.page_bytes))
     }
 
-    /// The bucket that holds all others.
+    /// Returns the root bucket, which contains all other buckets.
     pub fn root(&self) -> Bucket {
         Bucket(Root::Page(self.meta.root))
     }
 
-    /// The bucket of a name among the outermost ones.
+    /// Returns the top-level bucket with this name, if there is one.
     pub fn bucket(&self, name: &[u8]) -> Result<Option<Bucket>, BboltError> {
         let mut found = None;
         self.rows(&self.root(), &mut |key, row| {
@@ -97,9 +102,10 @@ impl<S: ByteSource> Database<S> {
         Ok(found)
     }
 
-    /// Visits the rows of a bucket in the order of keys.
+    /// Visits the entries of a bucket in key order.
     ///
-    /// *Errors*: damage, after the rows before it were visited; and the visitor's.
+    /// *Errors*: a damaged page, after the preceding entries were visited; and errors of the
+    /// visitor.
     pub fn rows<E: From<BboltError>>(
         &self,
         bucket: &Bucket,
@@ -108,7 +114,8 @@ impl<S: ByteSource> Database<S> {
         self.rows_once(bucket, &mut Pages::new(self.meta.pages), visit)
     }
 
-    /// As [`Database::rows`], for walks of several buckets that share no page.
+    /// Like [`Database::rows`], but records the visited pages in `seen`, so that a page shared
+    /// between buckets is an error.
     pub(crate) fn rows_once<E: From<BboltError>>(
         &self,
         bucket: &Bucket,
@@ -129,7 +136,7 @@ impl<S: ByteSource> Database<S> {
         }
     }
 
-    /// The pages that the file lists as free; `None` when it does not say.
+    /// Returns the pages on the freelist, or `None` if the file stores no freelist.
     pub(crate) fn freelist(&self, seen: &mut Pages) -> Result<Option<Vec<u64>>, BboltError> {
         let id = self.meta.freelist;
         if id == NO_FREELIST {
@@ -139,7 +146,7 @@ impl<S: ByteSource> Database<S> {
         if header.flags != FREELIST {
             return Err(BboltError::damaged(id, "is not a list of free pages"));
         }
-        // Compat: a count of 65,535 means that the true one is the first number.
+        // Compat: a count of 65,535 means that the real count is the first number in the page.
         let long = header.count == u16::MAX;
         let mut numbers = page[HEADER_BYTES..].chunks_exact(8).map(|n| page::u64_at(n, 0));
         let count = match long {
@@ -152,7 +159,7 @@ impl<S: ByteSource> Database<S> {
         }
     }
 
-    /// Reads a page with all that overflows from it, once.
+    /// Reads a page with its overflow pages. Fails if any of them was already read.
     fn page(&self, id: u64, seen: &mut Pages) -> Result<(Header, Vec<u8>), BboltError> {
         if id < 2 || id >= self.meta.pages {
             let what = format!("is named, but the pages are 2..{}", self.meta.pages);
@@ -211,17 +218,17 @@ fn inline_header(page: &[u8]) -> Option<Header> {
     (header.flags == LEAF && header.overflow == 0).then_some(header)
 }
 
-/// One walk through one bucket.
+/// The state of a traversal of one bucket.
 struct Walk<'a, S, E> {
     database: &'a Database<S>,
     seen: &'a mut Pages,
-    /// The key before.
+    /// The previously visited key.
     last: Option<Vec<u8>>,
     visit: VisitRow<'a, E>,
 }
 
 impl<S: ByteSource, E: From<BboltError>> Walk<'_, S, E> {
-    /// Visits what is below a page: all of it at or above `from`, and below `to`.
+    /// Visits the subtree of a page, whose keys must be at least `from` and less than `to`.
     fn subtree(&mut self, id: u64, from: &[u8], to: Option<&[u8]>, depth: usize) -> Result<(), E> {
         if depth >= DEPTH_MAX {
             return Err(BboltError::damaged(id, "lies too deep").into());
@@ -291,7 +298,8 @@ impl<S: ByteSource, E: From<BboltError>> Walk<'_, S, E> {
             if !rises || row.key < from || to.is_some_and(|to| to <= row.key) {
                 return Err(damaged("is out of order").into());
             }
-            // Rows that share bytes would make a small page into any amount of rows.
+            // Reject overlapping entries, which would let a small page expand into an unbounded
+            // amount of data.
             if row.place.start < taken {
                 return Err(damaged("overlaps another").into());
             }

@@ -1,15 +1,16 @@
-//! Where the bytes of a file come from: the file itself, or memory.
+//! The source of a database's bytes: a file or memory.
 
 use std::fs::File;
 use std::io;
 use std::os::unix::fs::FileExt as _;
 
-/// Bytes that are read at a place.
+/// A source of bytes that can be read at any offset.
 pub trait ByteSource {
-    /// *Units*: bytes.
+    /// Returns the total length. *Units*: bytes.
     fn length(&self) -> io::Result<u64>;
 
-    /// Fills `bytes` from `offset` on. *Errors*: also when the end comes before.
+    /// Fills `bytes` with the data at `offset`. *Errors*: also if the source ends before the buffer
+    /// is full.
     fn read_at(&self, offset: u64, bytes: &mut [u8]) -> io::Result<()>;
 }
 

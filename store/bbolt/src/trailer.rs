@@ -1,29 +1,29 @@
 //! The checksum at the end of a snapshot: the SHA-256 of all bytes before it.
 //!
-//! Compat: a file that is 32 bytes longer than a multiple of 512 has one; a database copied from a
-//! data directory has none.
+//! Compat: a file has a checksum if it is 32 bytes longer than a multiple of 512. A database copied
+//! from a data directory has none.
 
 use sha2::{Digest as _, Sha256};
 
 use crate::error::BboltError;
 use crate::source::ByteSource;
 
-/// *Units*: bytes.
+/// The size of the SHA-256 checksum at the end of a snapshot. *Units*: bytes.
 pub const TRAILER_BYTES: u64 = 32;
 
-/// *Units*: bytes. The smallest sector of a disk; every page is a multiple of it.
+/// The smallest disk sector size. Every page size is a multiple of it. *Units*: bytes.
 const SECTOR_BYTES: u64 = 512;
-/// *Units*: bytes read at a time.
+/// The size of each read while computing the checksum. *Units*: bytes.
 const READ_BYTES: u64 = 256 << 10;
 
-/// Whether the length is one of a snapshot with its checksum.
+/// Returns whether a file of this length ends with a checksum.
 pub fn has_trailer(length: u64) -> bool {
     length % SECTOR_BYTES == TRAILER_BYTES
 }
 
-/// Reads the whole file and compares.
+/// Reads the whole file and verifies its checksum.
 ///
-/// *Errors*: in etcdutl's words: there is no checksum, or it differs.
+/// *Errors*: the checksum is missing or does not match, with etcdutl's messages.
 pub fn check_trailer(source: &impl ByteSource) -> Result<(), BboltError> {
     let length = source.length()?;
     if !has_trailer(length) {

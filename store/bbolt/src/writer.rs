@@ -1,16 +1,15 @@
-//! Writes a database file from rows that come in order, in one pass and in bounded memory.
+//! Writes a database file from sorted entries, in one pass and in bounded memory.
 //!
 //! ```text
-//! page 0, 1   meta pages, written last: both say the same, the second is the newer
-//! page 2      the list of free pages: none
-//! page 3 …    each bucket's leaves as they fill, a branch whenever one is full, its root last;
-//!             then the root bucket, whose rows name the others
+//! page 0, 1   meta pages, written last: same contents, but the second is newer
+//! page 2      the freelist, which is empty
+//! page 3 …    each bucket's leaves and branches as they fill up, its root last;
+//!             then the root bucket, whose entries point to the other buckets
 //! ```
 //!
-//! Invariants: keys of a bucket rise; a branch has two children at least, as bbolt splits them; all
-//! that is held is one page of each level of the tree. The file is whole once
-//! [`BboltWriter::finish`] returns; before, its meta pages are zeros, which no reader takes for a
-//! database.
+//! Invariants: the keys of a bucket ascend; a branch has at least two children, as in bbolt; only
+//! one page per tree level is kept in memory. The file is complete once [`BboltWriter::finish`]
+//! returns. Until then its meta pages are zeros, so no reader accepts it as a database.
 
 use std::io::{Seek, SeekFrom, Write};
 
@@ -19,31 +18,34 @@ use crate::page::{
     BRANCH, BUCKET_BYTES, BUCKET_ROW, ELEMENT_BYTES, FREELIST, HEADER_BYTES, Header, LEAF, Meta,
 };
 
-/// *Units*: bytes. etcd's machines have such pages; the file says so, and any machine reads it.
+/// The page size, which is the usual one on machines that run etcd. The file records it, so any
+/// machine can read the file. *Units*: bytes.
 const PAGE_BYTES: usize = 4096;
-/// bbolt's own bound of a key. *Units*: bytes.
+/// bbolt's maximum key size. *Units*: bytes.
 const KEY_BYTES_MAX: usize = 32_768;
-/// *Units*: bytes; a row that does not fit into what the reader takes is not written either.
+/// The maximum value size, chosen so that the reader accepts every entry that is written. *Units*:
+/// bytes.
 const VALUE_BYTES_MAX: usize = (crate::reader::PAGE_BYTES_MAX as usize) / 2;
-/// A branch keeps so many children back when it is written, so that the next one has two as well.
+/// The number of children held back when a branch is written, so that the next branch also has at
+/// least two.
 const KEPT_BACK: usize = 2;
 
 const FREELIST_PAGE: u64 = 2;
 const FIRST_PAGE: u64 = 3;
 
-/// A database file in the making.
+/// A writer for a new database file.
 #[derive(Debug)]
 pub struct BboltWriter<W> {
     file: W,
     next_page: u64,
-    /// The finished buckets: name and root page.
+    /// The name and root page of each finished bucket.
     buckets: Vec<(Vec<u8>, u64)>,
-    /// The page being put together.
+    /// The buffer for the page being encoded.
     page: Vec<u8>,
 }
 
 impl<W: Write + Seek> BboltWriter<W> {
-    /// Begins a file, at the start of `file`.
+    /// Starts a new database at the beginning of `file`.
     pub fn new(mut file: W) -> Result<Self, BboltError> {
         file.seek(SeekFrom::Start(0))?;
         file.write_all(&[0; PAGE_BYTES * FREELIST_PAGE as usize])?;
@@ -54,7 +56,7 @@ impl<W: Write + Seek> BboltWriter<W> {
         Ok(Self { file, next_page: FIRST_PAGE, buckets: Vec::new(), page })
     }
 
-    /// Begins a bucket. Buckets may come in any order, each name once.
+    /// Starts a bucket. Buckets may be written in any order, but each name only once.
     pub fn bucket(&mut self, name: &[u8]) -> Result<BucketWriter<'_, W>, BboltError> {
         if self.buckets.iter().any(|(other, _)| other == name) {
             return Err(BboltError::Unwritable(format!("bucket {:?} twice", name.escape_ascii())));
@@ -62,7 +64,7 @@ impl<W: Write + Seek> BboltWriter<W> {
         Ok(BucketWriter { name: name.to_vec(), tree: Tree::default(), writer: self })
     }
 
-    /// A bucket with all its rows, which must be sorted by key.
+    /// Writes a bucket with all its entries, which must be sorted by key.
     pub fn whole_bucket<K: AsRef<[u8]>, V: AsRef<[u8]>>(
         &mut self,
         name: &[u8],
@@ -103,8 +105,8 @@ impl<W: Write + Seek> BboltWriter<W> {
         Ok((self.file, self.next_page * PAGE_BYTES as u64))
     }
 
-    /// Appends a page with the first `count` items of a level, as many pages long as it takes.
-    /// Returns its number.
+    /// Appends a page with the first `count` items of a level, with overflow pages if needed.
+    /// Returns its page ID.
     fn page(&mut self, flags: u16, level: &TreeLevel, count: usize) -> Result<u64, BboltError> {
         let items = &level.items[..count];
         let texts = &level.texts[..items.iter().map(Item::text_bytes).sum()];
@@ -123,7 +125,8 @@ impl<W: Write + Seek> BboltWriter<W> {
         for item in items {
             let position = u32::try_from(at).map_err(unwritable)?;
             item.element(position, &mut self.page);
-            // The next element begins later, its bytes after these.
+            // Positions are relative to each element: the next element is one element further on,
+            // and its data follows this item's data.
             at = at + item.text_bytes() - ELEMENT_BYTES;
         }
         self.page.extend_from_slice(texts);
@@ -143,12 +146,13 @@ pub struct BucketWriter<'a, W> {
 }
 
 impl<W: Write + Seek> BucketWriter<'_, W> {
-    /// Adds a row. *Errors*: its key is not above the last one, or key or value are too long.
+    /// Adds an entry. *Errors*: its key is not greater than the previous key, or the key or value
+    /// is too long.
     pub fn row(&mut self, key: &[u8], value: &[u8]) -> Result<(), BboltError> {
         self.tree.row(self.writer, 0, key, value)
     }
 
-    /// Writes what is left of the bucket.
+    /// Writes the remaining pages of the bucket.
     pub fn finish(self) -> Result<(), BboltError> {
         let root = self.tree.finish(self.writer)?;
         self.writer.buckets.push((self.name, root));
@@ -156,12 +160,12 @@ impl<W: Write + Seek> BucketWriter<'_, W> {
     }
 }
 
-/// An element of a page. Its bytes are in [`TreeLevel::texts`].
+/// An element of a page. Its key and value are in [`TreeLevel::texts`].
 #[derive(Debug, Clone, Copy)]
 struct Item {
     kind: ItemKind,
     key_bytes: usize,
-    /// 0 for a child.
+    /// The length of the value. It is 0 for a child pointer.
     value_bytes: usize,
 }
 
@@ -172,7 +176,7 @@ enum ItemKind {
 }
 
 impl Item {
-    /// *Units*: bytes of key and value.
+    /// Returns the combined size of the key and value. *Units*: bytes.
     fn text_bytes(&self) -> usize {
         self.key_bytes + self.value_bytes
     }
@@ -195,11 +199,11 @@ impl Item {
     }
 }
 
-/// A page in the making.
+/// The unwritten page at one level of the tree.
 #[derive(Debug, Default)]
 struct TreeLevel {
     items: Vec<Item>,
-    /// Keys and values of all items, in their order.
+    /// The concatenated keys and values of all items, in order.
     texts: Vec<u8>,
 }
 
@@ -214,8 +218,8 @@ impl TreeLevel {
         self.items.first().map_or(&[], |item| &self.texts[..item.key_bytes])
     }
 
-    /// How many items make a page, if there is more than one page's: all but the last item or,
-    /// where `kept_back` are to stay, all but those.
+    /// Returns how many items to write as a page if the level exceeds one page: all except the last
+    /// `kept_back`.
     fn full_page(&self, kept_back: usize) -> Option<usize> {
         let bytes = HEADER_BYTES + self.items.len() * ELEMENT_BYTES + self.texts.len();
         let enough = bytes > PAGE_BYTES && self.items.len() >= 2 * kept_back;
@@ -233,7 +237,7 @@ impl TreeLevel {
 struct Tree {
     leaf: TreeLevel,
     branches: Vec<TreeLevel>,
-    /// The key of the last row; empty before the first.
+    /// The key of the last entry. It is empty before the first entry.
     last: Vec<u8>,
 }
 
@@ -266,7 +270,7 @@ impl Tree {
         Ok(())
     }
 
-    /// Writes what is held, from the leaf up. Returns the root's page.
+    /// Writes the buffered pages from the leaf upwards, and returns the ID of the root page.
     fn finish<W: Write + Seek>(mut self, writer: &mut BboltWriter<W>) -> Result<u64, BboltError> {
         let mut last = writer.page(LEAF, &self.leaf, self.leaf.items.len())?;
         let mut key = self.leaf.first_key().to_vec();
@@ -282,7 +286,7 @@ impl Tree {
     }
 }
 
-/// Names a finished page in the branches above it.
+/// Adds a finished page as a child of the branch above it, and writes that branch if it is full.
 fn name_child<W: Write + Seek>(
     branches: &mut Vec<TreeLevel>,
     writer: &mut BboltWriter<W>,

@@ -8,7 +8,7 @@ use proptest::prelude::*;
 
 const PAGE: usize = 4096;
 
-/// A database of a few pages: branches, an overflowing row, etcd's buckets.
+/// Builds a valid database of a few pages, with branches, an overflowing entry and etcd's buckets.
 fn sound() -> Vec<u8> {
     let (file, _) = etcd::write(Cursor::new(Vec::new()), |rows| {
         for main in 1..400_i64 {
@@ -26,7 +26,7 @@ fn why(file: &[u8]) -> String {
     checked.expect_err("the file is damaged").to_string()
 }
 
-/// The first page of a kind, by its flags.
+/// Returns the offset of the first page with the given flags.
 fn page_of_kind(file: &[u8], kind: u8) -> usize {
     let at = (2 * PAGE..file.len()).step_by(PAGE).find(|at| file[at + 8] == kind);
     at.expect("the sample has one")
@@ -89,7 +89,7 @@ fn a_page_that_claims_too_much_is_refused() {
 fn rows_that_share_bytes_are_refused() {
     let mut file = sound();
     let leaf = page_of_kind(&file, 2);
-    // The second row's value reaches back over the first one's bytes.
+    // Make the second entry overlap the bytes of the first.
     let (first, second) = (leaf + 16, leaf + 32);
     let position = u32::from_le_bytes(file[first + 4..first + 8].try_into().expect("four"));
     file[second + 4..second + 8].copy_from_slice(&(position - 16).to_le_bytes());
@@ -111,7 +111,7 @@ fn a_wrong_list_of_free_pages_is_refused() {
 
 #[test]
 fn a_nested_bucket_and_one_inside_a_row_are_read() {
-    // bbolt keeps small buckets inside their parent's row; this is one by hand.
+    // bbolt stores small buckets inline in their parent's entry. This one is built by hand.
     let mut inline = vec![0; 16];
     inline.extend([0, 0, 0, 0, 0, 0, 0, 0, 2, 0, 1, 0, 0, 0, 0, 0]);
     inline.extend([0, 0, 0, 0, 16, 0, 0, 0, 1, 0, 0, 0, 2, 0, 0, 0]);
@@ -119,7 +119,7 @@ fn a_nested_bucket_and_one_inside_a_row_are_read() {
     let mut writer = BboltWriter::new(Cursor::new(Vec::new())).expect("memory takes it");
     writer.whole_bucket(b"small", [(b"x", &inline)]).expect("sorted");
     let mut file = writer.finish().expect("written").0.into_inner();
-    // Row `x` becomes a bucket.
+    // Set the bucket flag on entry `x`.
     let leaf = page_of_kind(&file, 2);
     file[leaf + 16] = 1;
     let database = Database::open(file.as_slice()).expect("sound");

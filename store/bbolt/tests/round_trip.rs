@@ -1,4 +1,4 @@
-//! What is written is read back, and hangs together as bbolt's own check demands.
+//! A written database can be read back, and passes the same consistency checks as `bbolt check`.
 
 use std::collections::BTreeMap;
 use std::io::Cursor;

@@ -1,6 +1,6 @@
-//! A checkpoint of the database: a directory of hard links, described file by file.
+//! A checkpoint of the database: a directory of hard links, with a description of each file.
 //!
-//! The directory belongs to the checkpoint and goes with it.
+//! The checkpoint owns the directory and deletes it when dropped.
 
 use std::collections::BTreeMap;
 use std::fs::File;
@@ -18,16 +18,16 @@ use crate::exit::ExitSafeDb;
 use crate::files;
 use crate::options::{Existence, RocksOptions, database_options, families};
 
-/// Checksums of table files by name. They never change and their numbers are never reused in a
-/// generation, so that each is read once, not at every checkpoint.
+/// The checksums of table files, by name. Table files never change and their numbers are never
+/// reused within a generation, so each is read only once instead of at every checkpoint.
 pub(crate) type Checksums = BTreeMap<String, CheckpointFile>;
 
-/// See the module's page.
+/// A RocksDB checkpoint. Dropping it deletes its directory.
 pub(crate) struct RocksCheckpoint {
     directory: PathBuf,
     files: Vec<CheckpointFile>,
     options: RocksOptions,
-    /// Opened, for reading only, when a row is first asked for.
+    /// The checkpoint's database, opened read-only when a row is first requested.
     opened: OnceLock<ExitSafeDb>,
 }
 
@@ -38,8 +38,8 @@ impl RocksCheckpoint {
         checksums: &Mutex<Checksums>,
         options: &RocksOptions,
     ) -> Result<Self, StorageError> {
-        // With the default threshold (0) every family is flushed first, atomically: there is no log
-        // to copy.
+        // With the default threshold (0), all column families are first flushed atomically, so
+        // there is no WAL to copy.
         rocksdb::checkpoint::Checkpoint::new(database.reads())
             .and_then(|checkpoint| checkpoint.create_checkpoint(directory))
             .map_err(engine_error)?;
@@ -112,8 +112,8 @@ impl Checkpoint for RocksCheckpoint {
 impl Drop for RocksCheckpoint {
     fn drop(&mut self) {
         drop(self.opened.take());
-        // A directory that cannot be removed only takes room; its maker removes leftovers at the
-        // next start.
+        // A directory that cannot be removed only wastes space. Its creator removes leftovers at
+        // the next start.
         let _ = files::remove_directory(&self.directory);
     }
 }

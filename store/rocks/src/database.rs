@@ -1,9 +1,10 @@
-//! The one place that touches a writable RocksDB handle: writes without its log, flushes of all
-//! families.
+//! The only module that uses a writable RocksDB handle. It writes without the WAL and flushes all
+//! column families together.
 //!
-//! Invariants: WriteOptions are made here and nowhere else, with the log off (one write with it on
-//! would be replayed alone after a crash and break the prefix); every flush names every family
-//! (`flush` and `flush_cf` flush a single one, atomic flush or not).
+//! Invariants: WriteOptions are created only here, with the WAL disabled (a single write with the
+//! WAL enabled would be replayed alone after a crash, so the state would not be a prefix of the
+//! writes); every flush names every column family (`flush` and `flush_cf` flush only one, even with
+//! atomic flush).
 
 use std::path::{Path, PathBuf};
 
@@ -26,8 +27,8 @@ pub(crate) fn engine_error(error: rocksdb::Error) -> StorageError {
     }
 }
 
-/// Converts the error of a read. A block that the disk cannot return is as lost as one with a bad
-/// checksum, but other I/O errors, such as too many open files, pass.
+/// Converts the error of a read. A block that the disk cannot return counts as damage, like a bad
+/// checksum. Other I/O errors, such as too many open files, are transient.
 pub(crate) fn read_error(error: rocksdb::Error) -> StorageError {
     match error.kind() {
         ErrorKind::IOError if error.as_ref().contains("Input/output error") => {
@@ -79,7 +80,8 @@ impl Database {
                     writes.put_cf(self.family(*space), key, value);
                 }
                 Operation::Delete { space, key } => writes.delete_cf(self.family(*space), key),
-                // RocksDB refuses a range that ends before it begins, and with it the batch.
+                // RocksDB rejects a range that ends before it begins, and would fail the whole
+                // batch.
                 Operation::DeleteRange { space, from, to } if from < to => {
                     writes.delete_range_cf(self.family(*space), from, to);
                 }
@@ -97,8 +99,8 @@ impl Database {
         self.db.flush_cfs_opt(&families, &FlushOptions::default()).map_err(engine_error)
     }
 
-    /// A point read that leaves out what only the memory holds. RocksDB offers it for point reads
-    /// alone.
+    /// Reads a key from flushed data only, ignoring the memtables. RocksDB supports this only for
+    /// point reads.
     pub(crate) fn persisted(
         &self,
         space: Space,
@@ -111,8 +113,8 @@ impl Database {
         Ok(row.map(|row| bytes::Bytes::copy_from_slice(&row)))
     }
 
-    /// Rewrites every file, the lowest level included, so that nothing deleted or overwritten is
-    /// left.
+    /// Rewrites every file, including the bottommost level, so that no deleted or overwritten data
+    /// remains.
     pub(crate) fn compact_all(&self) -> Result<(), StorageError> {
         let errors_before = self.database_number(properties::BACKGROUND_ERRORS)?;
         let mut options = CompactOptions::default();
@@ -122,8 +124,8 @@ impl Database {
             let everything: Option<&[u8]> = None;
             self.db.compact_range_cf_opt(self.family(space), everything, everything, &options);
         }
-        // The call above has no result of its own, and the count only rises, also for errors that
-        // are long over.
+        // Manual compaction returns no result, so check the background error count. The count is
+        // cumulative, so only an increase matters.
         match self.database_number(properties::BACKGROUND_ERRORS)? - errors_before {
             0 => Ok(()),
             errors => Err(StorageError::Engine(format!("{errors} failed background jobs"))),
@@ -139,14 +141,15 @@ impl Database {
         Ok(bytes)
     }
 
-    /// Whether no space has a row.
+    /// Returns whether all spaces are empty.
     pub(crate) fn is_empty(&self) -> bool {
         Space::ALL.iter().all(|space| {
             self.db.iterator_cf(self.family(*space), rocksdb::IteratorMode::Start).next().is_none()
         })
     }
 
-    /// For reads only: writing and flushing go through this type's verbs.
+    /// Returns the RocksDB handle for reading. Writes and flushes must go through this type's
+    /// methods.
     pub(crate) fn reads(&self) -> &DB {
         &self.db
     }

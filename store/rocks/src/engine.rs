@@ -1,7 +1,7 @@
-//! `Engine` over one RocksDB database.
+//! The `Engine` implementation on one RocksDB database.
 //!
-//! Durability is what [`Engine::flush`] returns for; dropping the engine cleanly flushes too
-//! (RocksDB does), a killed process loses what was not flushed.
+//! Data is durable once [`Engine::flush`] returns. RocksDB also flushes when the engine is dropped
+//! cleanly; a killed process loses unflushed data.
 
 use std::path::Path;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
@@ -21,32 +21,34 @@ use crate::files;
 use crate::options::{Existence, RocksOptions};
 use crate::read_ahead;
 
-/// *Units*: bytes written after which the known sizes are asked for again.
+/// The amount of written data after which the cached sizes are refreshed. *Units*: bytes.
 const SIZES_AFTER_BYTES: u64 = 1 << 20;
 
-/// *Units*: bytes read at a time where a whole space is.
+/// The readahead size for a scan of a whole space. *Units*: bytes.
 const WHOLE_BYTES: usize = 1 << 20;
-/// *Units*: bytes read at a time where a part of a space is: some blocks at once.
+/// The readahead size for a scan of part of a space, which covers a few blocks. *Units*: bytes.
 const PART_BYTES: usize = 32 << 10;
 
-/// *Units*: bytes of rows after which a reader offers its processor to others: a small request
-/// would otherwise wait for as long as the system lets a long read run.
+/// The amount of data after which a scan yields the CPU. Otherwise a small request would wait for a
+/// long read's whole time slice. *Units*: bytes.
 const TURN_BYTES: usize = 256 << 10;
 
-/// See the module's page.
+/// A storage engine backed by one RocksDB database.
 pub struct Rocks {
-    /// `None` only while the engine is being dropped.
+    /// The open database. It is `None` only while the engine is being dropped.
     database: Option<Database>,
     options: RocksOptions,
     checksums: Arc<Mutex<Checksums>>,
     sizes: KnownSizes,
     flushes_started: AtomicU64,
     flushes_finished: AtomicU64,
-    /// Set when another generation took this one's place: its directory goes with its last reader.
+    /// Set when another generation has replaced this one. Its directory is then deleted when the
+    /// last reader is done.
     retired: AtomicBool,
 }
 
-/// The sizes as last asked for, and what was written since: asking RocksDB takes its lock.
+/// The cached file size and the bytes written since it was measured. It is cached because querying
+/// RocksDB takes its lock.
 #[derive(Default)]
 struct KnownSizes {
     total_bytes: AtomicU64,
@@ -54,7 +56,7 @@ struct KnownSizes {
 }
 
 impl Rocks {
-    /// Opens, or creates, the database in `path`. For tools and tests; a member goes through
+    /// Opens or creates the database in `path`. This is for tools and tests; a member uses
     /// `RocksEngines`.
     pub fn open(path: &Path, options: &RocksOptions) -> Result<Self, StorageError> {
         Self::open_as(path, options, Existence::Created)
@@ -78,7 +80,7 @@ impl Rocks {
         Ok(rocks)
     }
 
-    /// Removes the engine's directory once the last reader has let go of it.
+    /// Marks the engine's directory for removal once the last reader has dropped the engine.
     pub(crate) fn retire(&self) {
         self.retired.store(true, Ordering::Relaxed);
     }
@@ -157,10 +159,11 @@ impl Engine for Rocks {
             options.set_iterate_upper_bound(to);
         }
         let is_whole = from.is_empty();
-        // What others look for stays in the cache where all is read, once.
+        // A full scan bypasses the cache, so that it does not evict the blocks of other reads.
         options.fill_cache(!is_whole);
         options.set_readahead_size(if is_whole { WHOLE_BYTES } else { PART_BYTES });
-        // It would look each coming block up in the cache to read no more than is missing there.
+        // Automatic readahead sizing would look up each upcoming block in the cache, to read only
+        // the missing ones.
         options.set_auto_readahead_size(false);
         let mut rows = database.reads().raw_iterator_cf_opt(database.family(space), options);
         match direction {
@@ -261,7 +264,7 @@ impl Drop for Rocks {
         let path = database.path().to_owned();
         drop(database);
         if self.retired.load(Ordering::Relaxed) {
-            // What cannot be removed now is removed at the next open.
+            // If the directory cannot be removed here, the next open removes it.
             let _ = files::remove_directory(&path);
         }
     }

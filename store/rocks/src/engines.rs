@@ -1,10 +1,10 @@
-//! A member's generations: `<root>/<number>/` each a whole database, and a pointer file that names
-//! the current.
+//! A member's generations: each `<root>/<number>/` is a whole database, and a pointer file names
+//! the current generation.
 //!
 //! Invariants:
 //! - the pointer is replaced by one rename, after everything it points to is durable;
-//! - a database that should be there and is not is damage, never a fresh start;
-//! - what is not current is a leftover, and is removed at the next open.
+//! - a missing database that should exist is damage, never a fresh start;
+//! - any generation other than the current one is a leftover, and is removed at the next open.
 
 use std::fs::{File, OpenOptions};
 use std::os::unix::fs::FileExt;
@@ -20,10 +20,10 @@ use crate::options::{Existence, RocksOptions};
 
 /// The pointer file: `generation <number> <crc32c of the number's digits, in hexadecimal>\n`.
 const POINTER: &str = "CURRENT";
-/// The directory, beside the generations, that a checkpoint is received into.
+/// The directory next to the generations into which a checkpoint is received.
 const RECEIVING: &str = "receiving";
 
-/// See the module's page. Clones share the same generations.
+/// The generations of a member's RocksDB database. Clones share the same generations.
 #[derive(Clone)]
 pub struct RocksEngines {
     shared: Arc<EnginesState>,
@@ -32,15 +32,15 @@ pub struct RocksEngines {
 struct EnginesState {
     root: PathBuf,
     options: RocksOptions,
-    /// The open current generation, to retire it when another takes its place.
+    /// The open current generation, kept so that it can be retired when another replaces it.
     current: Mutex<Weak<Rocks>>,
-    /// Held by the one sink there may be.
+    /// A token held by the active checkpoint sink, so that only one exists at a time.
     receiving: Mutex<Weak<()>>,
 }
 
 impl RocksEngines {
-    /// The generations under `root` (`<data-dir>/state`), which is created when a generation is
-    /// first opened.
+    /// Creates a handle for the generations under `root` (`<data-dir>/state`). The directory is
+    /// created when a generation is first opened.
     pub fn new(root: impl Into<PathBuf>, options: RocksOptions) -> Self {
         let shared = EnginesState {
             root: root.into(),
@@ -53,7 +53,8 @@ impl RocksEngines {
 }
 
 impl RocksEngines {
-    /// The current generation as a stopped member left it; nothing is written, moved or removed.
+    /// Opens the current generation of a stopped member without writing, moving or removing
+    /// anything.
     ///
     /// *Errors*: there is no generation, or it cannot be read.
     pub fn open_read_only(&self) -> Result<Arc<dyn Engine>, StorageError> {
@@ -110,9 +111,9 @@ impl EnginesState {
 
     /// Opens generation 1 of a member that has no pointer yet.
     ///
-    /// Order: database, then pointer. A crash between them leaves an empty database without a
-    /// pointer; one with rows means that the pointer was lost, and guessing would take the member
-    /// back in time.
+    /// Order: the database first, then the pointer. A crash between them leaves an empty database
+    /// without a pointer. A non-empty database means that the pointer was lost, and guessing could
+    /// revert the member to an older state.
     fn open_first(&self) -> Result<Rocks, StorageError> {
         let engine = self.open(1, Existence::Created)?;
         let others = self.generations()?.into_iter().any(|generation| generation != 1);
@@ -149,16 +150,17 @@ impl EnginesState {
         files::replace_file(&self.root.join(POINTER), pointer_text(generation).as_bytes())
     }
 
-    /// Makes a received directory the next generation, and the current one.
+    /// Installs a received directory as the next generation and makes it current.
     ///
-    /// Order: directory durable under its number, opened once, then the pointer.
+    /// Order: the directory is durably renamed to its number, then opened, and only then is the
+    /// pointer written.
     fn install(&self, received: &Path) -> Result<Arc<Rocks>, StorageError> {
         let mut current = self.current.lock().expect("no code panics while it holds the pointer");
         let newest = self.generations()?.into_iter().chain(self.read_pointer()?).max();
         let generation = newest.unwrap_or(0) + 1;
         files::rename(received, &self.directory(generation))?;
         let engine = self.open(generation, Existence::Required).inspect_err(|_| {
-            // The next open removes what cannot be removed now.
+            // If the directory cannot be removed here, the next open removes it.
             let _ = files::remove_directory(&self.directory(generation));
         })?;
         self.write_pointer(generation)?;
@@ -205,7 +207,7 @@ impl CheckpointSink for RocksSink {
     }
 
     fn discard(&mut self, name: &str) -> Result<(), StorageError> {
-        // A name that was never written to: there is no such file.
+        // A file with an invalid name was never written, so there is nothing to remove.
         if !files::is_plain_name(name) {
             return Ok(());
         }
@@ -230,13 +232,13 @@ impl CheckpointSink for RocksSink {
 
 impl Drop for RocksSink {
     fn drop(&mut self) {
-        // After an install the directory has another name; what cannot be removed is removed at the
-        // next open.
+        // After an install the directory has already been renamed. If removal fails, the next open
+        // removes it.
         let _ = files::remove_directory(&self.directory);
     }
 }
 
-/// Reads every received file again and compares it with what was announced.
+/// Reads every received file again and compares it with the expected name, size and checksum.
 fn verify(directory: &Path, expected: &[CheckpointFile]) -> Result<(), StorageError> {
     let mut expected = expected.to_vec();
     expected.sort_by(|one, other| one.name.cmp(&other.name));

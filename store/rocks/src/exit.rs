@@ -1,4 +1,4 @@
-//! Keeps the exit of the process apart from the opening and closing of databases.
+//! Prevents the process from exiting while a database is being opened or closed.
 //!
 //! At exit, the C++ runtime destroys RocksDB's global mutexes while other threads still run. If one
 //! of those threads then opens or closes a database, RocksDB aborts the process. Any thread may
@@ -10,7 +10,8 @@ use std::time::Duration;
 use parking_lot::RwLock;
 use rocksdb::DB;
 
-/// Held for reading while a database is opened or closed, and for writing from the exit on.
+/// A lock that is held for reading while a database is opened or closed, and for writing once the
+/// process starts to exit.
 static EXIT: RwLock<()> = RwLock::new(());
 
 /// A blocked disk may delay the exit for this long. The Raft log replays an unfinished flush.

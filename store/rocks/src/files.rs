@@ -1,6 +1,6 @@
-//! Files and directories, with the syncs that make a change of them survive a power cut.
+//! File and directory operations, with the syncs needed to survive a power failure.
 //!
-//! It knows nothing of databases.
+//! This module knows nothing about databases.
 
 use std::fs::{self, File};
 use std::io::{ErrorKind, Read, Write};
@@ -9,23 +9,24 @@ use std::path::{Path, PathBuf};
 use store::StorageError;
 use store::engine::CheckpointFile;
 
-/// *Units*: bytes read at a time when a file is summed up.
+/// The size of each read while computing a file's checksum. *Units*: bytes.
 const READ_BYTES: usize = 256 << 10;
 
-/// Syncs a directory: the names in it.
+/// Syncs a directory, which makes its entries durable.
 pub(crate) fn sync_directory(path: &Path) -> Result<(), StorageError> {
     File::open(path)
         .and_then(|directory| directory.sync_all())
         .map_err(|error| StorageError::file("sync", path, error))
 }
 
-/// Creates a directory with its parents. *Durability*: the last name only.
+/// Creates a directory and its parents. *Durability*: only the entry of the last path component is
+/// synced.
 pub(crate) fn create_directory(path: &Path) -> Result<(), StorageError> {
     fs::create_dir_all(path).map_err(|error| StorageError::file("create", path, error))?;
     path.parent().map_or(Ok(()), sync_directory)
 }
 
-/// Removes a directory with all it holds; a missing one is fine.
+/// Removes a directory recursively. A missing directory is not an error.
 pub(crate) fn remove_directory(path: &Path) -> Result<(), StorageError> {
     match fs::remove_dir_all(path) {
         Err(error) if error.kind() != ErrorKind::NotFound => {
@@ -35,7 +36,7 @@ pub(crate) fn remove_directory(path: &Path) -> Result<(), StorageError> {
     }
 }
 
-/// Removes a file; a missing one is fine.
+/// Removes a file. A missing file is not an error.
 pub(crate) fn remove_file(path: &Path) -> Result<(), StorageError> {
     match fs::remove_file(path) {
         Err(error) if error.kind() != ErrorKind::NotFound => {
@@ -45,8 +46,8 @@ pub(crate) fn remove_file(path: &Path) -> Result<(), StorageError> {
     }
 }
 
-/// Replaces a small file: after a crash it holds the old bytes or the new ones. *Durability*: on
-/// return.
+/// Atomically replaces a small file: after a crash it has either the old or the new contents.
+/// *Durability*: on return.
 pub(crate) fn replace_file(path: &Path, bytes: &[u8]) -> Result<(), StorageError> {
     let new = path.with_extension("new");
     let written = File::create(&new).and_then(|mut file| {
@@ -57,13 +58,13 @@ pub(crate) fn replace_file(path: &Path, bytes: &[u8]) -> Result<(), StorageError
     rename(&new, path)
 }
 
-/// Renames within one directory. *Durability*: on return.
+/// Renames a file or directory within its parent directory. *Durability*: on return.
 pub(crate) fn rename(from: &Path, to: &Path) -> Result<(), StorageError> {
     fs::rename(from, to).map_err(|error| StorageError::file("rename", from, error))?;
     to.parent().map_or(Ok(()), sync_directory)
 }
 
-/// A file's bytes; `None` when there is no such file.
+/// Reads a whole file, or returns `None` if it does not exist.
 pub(crate) fn read_file(path: &Path) -> Result<Option<Vec<u8>>, StorageError> {
     match fs::read(path) {
         Ok(bytes) => Ok(Some(bytes)),
@@ -72,12 +73,12 @@ pub(crate) fn read_file(path: &Path) -> Result<Option<Vec<u8>>, StorageError> {
     }
 }
 
-/// The plain files of a directory, sorted by name.
+/// Returns the regular files in a directory, sorted by name.
 pub(crate) fn list_files(directory: &Path) -> Result<Vec<PathBuf>, StorageError> {
     list(directory, |kind| kind.is_file())
 }
 
-/// The directories in a directory, sorted by name.
+/// Returns the subdirectories of a directory, sorted by name.
 pub(crate) fn list_directories(directory: &Path) -> Result<Vec<PathBuf>, StorageError> {
     list(directory, |kind| kind.is_dir())
 }
@@ -98,7 +99,7 @@ fn list(
     Ok(paths)
 }
 
-/// Reads a whole file and describes it.
+/// Reads a whole file and returns its name, size and checksum.
 pub(crate) fn describe(path: &Path) -> Result<CheckpointFile, StorageError> {
     let refused = |error| StorageError::file("read", path, error);
     let name = path

@@ -1,13 +1,14 @@
-//! The RocksDB engine under the store.
+//! The RocksDB storage engine of the store.
 //!
 //! Invariants:
-//! - RocksDB's own log is off for every write and every flush names all column families at once:
-//!   what is on disk is the result of a prefix of the written batches, and the Raft log replays the
+//! - RocksDB's WAL is disabled for every write, and every flush covers all column families at once,
+//!   so the data on disk reflects a prefix of the written batches, and the Raft log replays the
 //!   rest;
-//! - a member's generation is swapped as a whole, by one renamed pointer file.
+//! - a member's generation is swapped as a whole, by renaming one pointer file.
 //!
-//! It must not know revisions, messages or the Raft log: only `store::engine`'s traits. Nothing
-//! outside this crate names rocksdb.
+//!
+//! This crate must not know revisions, messages or the Raft log, only the traits of
+//! `store::engine`. No other crate refers to rocksdb.
 
 mod checkpoint;
 mod database;

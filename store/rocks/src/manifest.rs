@@ -1,11 +1,11 @@
-//! Looks at a database's manifest before RocksDB reads it.
+//! Checks a database's manifest before RocksDB reads it.
 //!
 //! ```text
 //! blocks of 32 KiB, each of records: checksum (4 bytes), length (2), kind (1), data
 //! ```
 //!
-//! RocksDB 11.8 reads a manifest for ever that has a record of a kind which only its logs know, and
-//! one turned bit makes such a record. All other damage it finds by itself.
+//! RocksDB 11.8 loops forever on a manifest record whose type is valid only in WAL files, and a
+//! single flipped bit can produce such a record. RocksDB detects all other damage itself.
 
 use std::fs::{self, File};
 use std::io::{self, Read as _};
@@ -13,18 +13,18 @@ use std::path::Path;
 
 use store::StorageError;
 
-/// Names the manifest in force.
+/// The file that names the current manifest.
 const POINTER: &str = "CURRENT";
 const BLOCK_BYTES: u64 = 32 << 10;
 const HEADER_BYTES: usize = 7;
-/// Room that was never written.
+/// The record type of space that was never written.
 const NO_RECORD: u8 = 0;
-/// A whole record, and the first, a middle and the last part of one.
+/// The valid record types: a full record, and the first, middle and last fragment of a record.
 const KINDS: std::ops::RangeInclusive<u8> = 1..=4;
 
-/// Refuses a manifest that would never be read to its end.
+/// Rejects a manifest on which RocksDB would loop forever.
 ///
-/// *Errors*: `Damaged`. What cannot be read, or is not there, is left to RocksDB.
+/// *Errors*: `Damaged`. An unreadable or missing manifest is left for RocksDB to report.
 pub(crate) fn check(database: &Path) -> Result<(), StorageError> {
     let Ok(name) = fs::read_to_string(database.join(POINTER)) else { return Ok(()) };
     let path = database.join(name.trim_end());
@@ -37,7 +37,7 @@ pub(crate) fn check(database: &Path) -> Result<(), StorageError> {
     }
 }
 
-/// The first kind that no record of a manifest has, and its place.
+/// Returns the offset and value of the first record type that is invalid in a manifest.
 fn odd_kind(path: &Path) -> io::Result<Option<(u64, u8)>> {
     let mut file = File::open(path)?;
     let mut block = Vec::new();

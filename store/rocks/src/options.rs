@@ -1,8 +1,8 @@
-//! RocksDB's settings, with the reason for each that is not its default.
+//! RocksDB's settings, with the reason for each that differs from the default.
 //!
-//! Not here, and not to be added: `enable_pipelined_write` (RocksDB refuses it beside atomic
-//! flush), `unordered_write` (a scan would not see one moment), several flush paths (see
-//! `database.rs`).
+//! These must not be added: `enable_pipelined_write` (RocksDB rejects it together with atomic
+//! flush), `unordered_write` (a scan would not see a consistent state), and additional flush paths
+//! (see `database.rs`).
 
 use rocksdb::{
     BlockBasedIndexType, BlockBasedOptions, Cache, ColumnFamilyDescriptor, DBCompressionType,
@@ -10,17 +10,18 @@ use rocksdb::{
 };
 use store::engine::Space;
 
-/// The bounds of an engine's memory, files and threads.
+/// The limits on an engine's memory, files and threads.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct RocksOptions {
-    /// *Units*: bytes of decompressed blocks kept, indexes and filters included.
+    /// The size of the cache for decompressed blocks, including indexes and filters. *Units*:
+    /// bytes.
     pub block_cache_bytes: usize,
-    /// *Units*: bytes of writes held in memory, all spaces together, before a flush begins by
-    /// itself.
+    /// The total size of buffered writes in all spaces at which RocksDB starts a flush. *Units*:
+    /// bytes.
     pub write_buffer_bytes: usize,
-    /// Table files kept open. RocksDB's bookkeeping of each costs memory too.
+    /// The maximum number of open table files. RocksDB also needs memory for each open file.
     pub open_files_max: i32,
-    /// Threads for flushes and compactions.
+    /// The number of threads for flushes and compactions.
     pub background_jobs: i32,
 }
 
@@ -28,7 +29,8 @@ impl Default for RocksOptions {
     fn default() -> Self {
         Self {
             block_cache_bytes: 64 << 20,
-            // More than is applied between two flushes that the log asks for, to be cut by them.
+            // This exceeds the data applied between two of the flushes that the Raft log requests
+            // in order to be truncated.
             write_buffer_bytes: 40 << 20,
             open_files_max: 1024,
             background_jobs: 2,
@@ -36,33 +38,34 @@ impl Default for RocksOptions {
     }
 }
 
-/// Whether opening may bring a database into being.
+/// Whether opening a database may create it.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Existence {
-    /// It must be there: a missing one is damage, never a fresh start.
+    /// The database must exist. A missing database is damage, never a fresh start.
     Required,
-    /// It is created when missing.
+    /// The database is created if it is missing.
     Created,
-    /// It must be there, and is not written: for tools that look at a stopped member.
+    /// The database must exist and is not written. This is for tools that inspect a stopped member.
     ReadOnly,
 }
 
-/// The settings of the whole database.
+/// Returns the database-wide RocksDB options.
 pub(crate) fn database_options(options: &RocksOptions, existence: Existence) -> Options {
     let mut database = Options::default();
     database.create_if_missing(existence == Existence::Created);
     database.create_missing_column_families(existence == Existence::Created);
-    // Without it a flush that RocksDB starts by itself would put one space ahead of another.
+    // Without atomic flush, a flush that RocksDB starts by itself would persist one space ahead of
+    // another.
     database.set_atomic_flush(true);
     database.set_db_write_buffer_size(options.write_buffer_bytes);
     database.set_max_open_files(options.open_files_max);
     database.set_max_background_jobs(options.background_jobs);
-    // Written pages go to the disk as they come, so that the Raft log's sync does not wait behind a
+    // Write data back to disk incrementally, so that the Raft log's sync does not wait behind a
     // burst.
     database.set_bytes_per_sync(1 << 20);
     database.set_max_manifest_file_size(16 << 20);
-    // Deleting files is left to background threads: a reader that drops the last snapshot does not
-    // wait.
+    // Leave file deletion to background threads, so that a reader that drops the last snapshot does
+    // not wait.
     database.set_avoid_unnecessary_blocking_io(true);
     database.set_log_level(LogLevel::Warn);
     database.set_max_log_file_size(4 << 20);
@@ -72,7 +75,7 @@ pub(crate) fn database_options(options: &RocksOptions, existence: Existence) -> 
     database
 }
 
-/// The column families with their settings; RocksDB's unused `default` first.
+/// Returns the column families with their options, starting with RocksDB's unused `default` family.
 pub(crate) fn families(options: &RocksOptions) -> Vec<ColumnFamilyDescriptor> {
     let cache = block_cache(options.block_cache_bytes);
     let spaces = Space::ALL.iter().map(|space| {
@@ -84,9 +87,9 @@ pub(crate) fn families(options: &RocksOptions) -> Vec<ColumnFamilyDescriptor> {
         .collect()
 }
 
-/// A cache of four shards. RocksDB's own choice is one for each half MiB, and a shard keeps no
-/// block that is larger than itself. The index of a file is such a block where it has one level, as
-/// in older files: each read would load it again.
+/// Creates a block cache with four shards. By default RocksDB uses one shard per half MiB, and a
+/// shard cannot hold a block larger than itself. A single-level index, as in older files, is such a
+/// block, so every read would load it again.
 fn block_cache(bytes: usize) -> Cache {
     let mut options = LruCacheOptions::default();
     options.set_capacity(bytes);
@@ -97,31 +100,36 @@ fn block_cache(bytes: usize) -> Cache {
 fn family_options(options: &RocksOptions, space: Space, cache: &Cache) -> Options {
     let mut table = BlockBasedOptions::default();
     table.set_block_cache(cache);
-    // Indexes count against the cache's budget; those of the newest files stay in it.
+    // Indexes count against the cache's capacity, and the indexes of the newest files are pinned in
+    // it.
     table.set_cache_index_and_filter_blocks(true);
     table.set_pin_l0_filter_and_index_blocks_in_cache(true);
-    // An index of small blocks too: one that is read whole grows with its file, and pushes the
-    // rows out of the cache.
+    // Partition the index into small blocks. A single-block index grows with its file and evicts
+    // rows from the cache.
     table.set_index_type(BlockBasedIndexType::TwoLevelIndexSearch);
     table.set_format_version(6);
-    // Pages and scans cost a fifth less than with half of it, and rows that lie far apart no
-    // more (docs/adr/0002-storage-layout.md).
+    // With 8 KiB blocks, list pages and scans cost a fifth less than with 4 KiB, and scattered
+    // reads cost no more (docs/adr/0002-storage-layout.md).
     table.set_block_size(8 << 10);
     let mut family = Options::default();
     match space {
         Space::KeyValues => {
-            // The key index knows which rows exist, and rows are written in key order, so that
-            // files do not overlap: a bloom filter would answer "maybe" every time.
+            // No bloom filter is used, because it would always report a possible match: the key
+            // index knows which rows exist, and rows are written in key order, so files do not
+            // overlap.
             family.set_write_buffer_size(options.write_buffer_bytes);
-            // A compaction deletes most rows of a range: read over them once, not at every scan.
+            // An MVCC compaction deletes most rows of a range. Rewrite such files promptly, so that
+            // scans do not skip over the tombstones every time.
             family.add_compact_on_deletion_collector_factory(8192, 4096, 0.5);
-            // A rewrite frees its input only when it ends, so it must fit into the disk reserve,
-            // or no defragmentation can clear NOSPACE. With a small first level, the deletions of
-            // one flush are split up before they meet the files that hold their rows.
+            // A RocksDB compaction frees its input only when it ends, so it must fit into the disk
+            // reserve; otherwise no defragmentation could clear NOSPACE. With a small first level,
+            // the deletions of one flush are split up before they are merged with the files that
+            // hold their rows.
             let file_bytes = options.write_buffer_bytes as u64 * 2 / 5;
             family.set_target_file_size_base(file_bytes);
             family.set_max_bytes_for_level_base(file_bytes);
-            // Above the size of a flush, whose file then moves down the levels without a rewrite.
+            // The limit exceeds the size of a flush, so that a flushed file can move down the
+            // levels without being rewritten.
             family.set_max_compaction_bytes(3 * file_bytes);
         }
         _ => {

@@ -1,10 +1,10 @@
-//! A long scan: one thread reads the rows, the caller visits those that were read before.
+//! A pipelined scan: a separate thread reads rows while the caller visits the rows already read.
 //!
-//! A full scan spends as much time using the rows (for an index or a file) as RocksDB spends
-//! finding them.
+//! A full scan spends as much time processing the rows (to build an index or a file) as RocksDB
+//! spends reading them.
 //!
-//! Invariant: the visitor sees what a plain scan would have shown it, on the caller's thread.
-//! Must not know: what the rows are.
+//! Invariant: the visitor sees the same rows as in a plain scan, on the caller's thread. Must not
+//! know: what the rows are.
 
 use std::ops::ControlFlow;
 use std::sync::mpsc::sync_channel;
@@ -15,21 +15,21 @@ use store::engine::Visitor;
 
 use crate::database::read_error;
 
-/// *Units*: bytes; rows are handed over in batches of this size.
+/// The size of the batches in which rows are passed to the visitor. *Units*: bytes.
 const BATCH_BYTES: usize = 256 << 10;
-/// Batches that wait for the visitor; when they do, so does the reader.
+/// The maximum number of batches queued for the visitor. The reader blocks while the queue is full.
 const WAITING_MAX: usize = 4;
 
-/// Rows one after the other: name, then value.
+/// A batch of rows stored contiguously, each as its key followed by its value.
 #[derive(Default)]
 struct RowBatch {
     bytes: Vec<u8>,
-    /// Where each name ends, and its value.
+    /// The end offsets of each row's key and value.
     ends: Vec<(usize, usize)>,
 }
 
 impl RowBatch {
-    /// The next rows; fewer than fit when there are no more.
+    /// Reads the next batch of rows. The batch is not full if the iterator has ended.
     fn read(rows: &mut DBRawIterator<'_>) -> Self {
         let mut batch = Self { bytes: Vec::with_capacity(BATCH_BYTES), ends: Vec::new() };
         while let Some((name, value)) = rows.item().filter(|_| !batch.is_full()) {
@@ -56,14 +56,15 @@ impl RowBatch {
     }
 }
 
-/// Visits all rows from where the iterator stands, in rising order.
+/// Visits all rows from the iterator's current position, in ascending order.
 pub(crate) fn visit_rows(
     mut rows: DBRawIterator<'_>,
     visit: Visitor<'_>,
 ) -> Result<(), StorageError> {
     let first = RowBatch::read(&mut rows);
     if !first.is_full() {
-        // An error ends an iterator as its last row does.
+        // An iterator also ends on an error, so its status must be checked after the rows are
+        // visited.
         let _ = first.visit(visit);
         return rows.status().map_err(read_error);
     }

@@ -1,4 +1,4 @@
-//! How much of a file one read takes from the disk.
+//! Measures how many bytes a single read loads from disk.
 
 use engram_store_rocks::{Rocks, RocksOptions};
 use rocksdb::perf::{PerfContext, PerfMetric, PerfStatsLevel, set_perf_stats};
@@ -7,8 +7,8 @@ use tempfile::TempDir;
 
 const ROWS: u32 = 40_000;
 
-/// The row is as long as a block, so that the file's index has an entry for each. Nothing but parts
-/// of that index fits into the cache.
+/// Each row is as large as a block, so the file's index has an entry for every row. Only parts of
+/// that index fit into the cache.
 #[test]
 fn a_read_of_a_row_does_not_load_the_index_of_its_whole_file() {
     let directory = TempDir::new().expect("a temporary directory");

@@ -1,8 +1,8 @@
 //! The engine suite on RocksDB, alone and mirrored by the in-memory engine.
 //!
-//! A crash is played by copying the files while the engine runs, which is what a killed process
-//! leaves; one test really kills a process. Neither takes the page cache away: a power cut is not
-//! tested here.
+//! A crash is simulated by copying the files while the engine runs, which gives the state that a
+//! killed process leaves; one test really kills a process. Neither drops the page cache, so power
+//! failure is not tested here.
 
 use std::fs;
 use std::ops::ControlFlow;
@@ -56,7 +56,7 @@ impl EngineUnderTest for RocksMember {
 
     fn crash(&mut self, engine: Arc<dyn Engine>) -> Arc<dyn Engine> {
         let left = self.new_path("state");
-        // The root of the generations that are running, wherever the last crash took them.
+        // The root directory of the running generations, which changes with each simulated crash.
         let root = newest_state(self.directory.path(), &left);
         copy_at_one_moment(&root, &left);
         drop(engine);
@@ -80,8 +80,8 @@ fn newest_state(directory: &Path, except: &Path) -> PathBuf {
     state.expect("the member has run").1
 }
 
-/// Copies until no background job changed the files meanwhile: a copy has no single moment
-/// otherwise.
+/// Copies a directory, retrying until no background job changed the files meanwhile, so that the
+/// copy is consistent.
 fn copy_at_one_moment(from: &Path, to: &Path) {
     for _ in 0..1000 {
         let before = listing(from);
@@ -94,7 +94,7 @@ fn copy_at_one_moment(from: &Path, to: &Path) {
     panic!("{} never rests", from.display());
 }
 
-/// The names and lengths of all files below a directory.
+/// Returns the names and lengths of all files below a directory.
 fn listing(directory: &Path) -> Vec<(PathBuf, u64)> {
     let mut files = Vec::new();
     for entry in fs::read_dir(directory).expect("lists") {
@@ -173,7 +173,7 @@ mod mirrored {
 
 const CHILD_DIRECTORY: &str = "ENGRAM_TEST_CHILD_DIRECTORY";
 
-/// Runs in the child process of the next test.
+/// Writes batches and then aborts. Runs in the child process of the kill test.
 fn write_and_abort(directory: &Path) -> ! {
     let engine = Rocks::open(directory, &small()).expect("opens");
     for number in 0..2000_u32 {
@@ -190,7 +190,7 @@ fn write_and_abort(directory: &Path) -> ! {
     std::process::abort();
 }
 
-/// Two thousand batches overflow the small write buffer: RocksDB flushes by itself on the way.
+/// The 2000 batches overflow the small write buffer, so RocksDB also flushes by itself.
 #[test]
 fn a_killed_process_leaves_a_prefix_in_all_spaces() {
     if let Some(directory) = std::env::var_os(CHILD_DIRECTORY) {
@@ -256,7 +256,7 @@ fn a_manifest_with_a_turned_bit_is_refused_in_time() {
     drop(member.engines.open_current().expect("opens"));
     let sound = member.directory.path().join("state");
     let pointer = fs::read_to_string(sound.join("1/CURRENT")).expect("it names the manifest");
-    // The kind of the second record, behind its checksum and length.
+    // Flip each bit of the second record's type byte, which follows its checksum and length.
     let manifest = fs::read(sound.join("1").join(pointer.trim())).expect("a manifest");
     let first_bytes = usize::from(u16::from_le_bytes([manifest[4], manifest[5]]));
     for bit in 0..8 {
@@ -316,7 +316,7 @@ fn file_names_that_leave_the_directory_are_refused() {
     }
 }
 
-/// The next tables of a database end up on a disk without room.
+/// Makes the next table files of a database land on a full disk, by linking them to `/dev/full`.
 fn fill_disk(database: &Path) -> Vec<PathBuf> {
     let tables = fs::read_dir(database).expect("lists").filter_map(|entry| {
         let path = entry.expect("lists").path();
@@ -345,19 +345,20 @@ fn a_defragmentation_works_once_a_full_disk_has_room_again() {
     let links = fill_disk(&path);
     assert!(engine.reclaim().is_err(), "there is no room");
     for link in links {
-        // RocksDB removes those that it tried.
+        // RocksDB has already removed the links that it tried to write.
         drop(fs::remove_file(link));
     }
     let began = std::time::Instant::now();
     while let Err(error) = engine.reclaim() {
-        // RocksDB looks for room every few seconds.
+        // RocksDB checks for free space every few seconds.
         assert!(began.elapsed().as_secs() < 60, "{error}");
         std::thread::sleep(std::time::Duration::from_millis(100));
     }
     assert_eq!(engine.get(Space::Meta, b"a").expect("reads").as_deref(), Some(&b"1"[..]));
 }
 
-/// Deletes a third of 12 MB of rows, and returns the most that a defragmentation adds to the files.
+/// Deletes a third of 12 MB of rows, and returns the peak extra disk space that a defragmentation
+/// uses.
 fn bytes_added_by_a_defragmentation() -> u64 {
     let directory = TempDir::new().expect("a temporary directory");
     let path = directory.path().join("db");
@@ -427,7 +428,7 @@ fn a_long_scan_shows_every_row_in_order_and_ends_where_its_visitor_does() {
 fn readings_are_done_at_the_same_time() {
     let directory = TempDir::new().expect("a temporary directory");
     let engine = Rocks::open(&directory.path().join("db"), &small()).expect("opens");
-    // Neither passes the barrier alone.
+    // Each job blocks on the barrier until the other one runs, so they must run concurrently.
     let barrier = std::sync::Barrier::new(2);
     let ended = AtomicU32::new(0);
     let reading = || {

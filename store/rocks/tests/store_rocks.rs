@@ -1,7 +1,7 @@
-//! The store's own tests again, on RocksDB: the golden scripts, and random runs against the plain
+//! Runs the store's tests on RocksDB: the golden scripts, and random runs against the reference
 //! model.
 //!
-//! The engine is not crashed here; that is the engine suite's part.
+//! Crashes are not simulated here; the engine suite covers them.
 
 #[path = "../../tests/support/mod.rs"]
 mod support;
@@ -17,19 +17,19 @@ use support::script::Runner;
 use support::{check, requests};
 use tempfile::TempDir;
 
-/// Random runs: each opens a database again.
+/// The number of random runs. Each opens a new database.
 const RUNS: usize = 30;
 const ACTIONS_PER_RUN: usize = 250;
 
 struct StoreDirectory {
-    // Order: closed before its directory goes; the other way round the last flush fails, and
-    // RocksDB waits a second after that.
+    // Order: the engine is closed before its directory is deleted. Otherwise the last flush fails,
+    // and RocksDB then waits a second.
     engine: Arc<dyn Engine>,
     _directory: TempDir,
 }
 
 fn place() -> StoreDirectory {
-    // Nothing here asks for durability, so a file system in memory saves the waiting for syncs.
+    // These tests need no durability, so an in-memory file system avoids waiting for syncs.
     let in_memory = TempDir::new_in("/dev/shm");
     let directory = in_memory.or_else(|_| TempDir::new()).expect("a temporary directory");
     let options = RocksOptions {

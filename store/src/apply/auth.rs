@@ -1,7 +1,9 @@
-//! Users, roles, permissions and the switch: etcd's rules, from the commands of the log.
+//! Applies the log's auth commands by etcd's rules: users, roles, permissions, and enabling or
+//! disabling auth.
 //!
-//! Invariants: each change raises the auth revision by one, and what changes nothing does not; the
-//! root user and role cannot be taken away while authentication is on. Passwords come hashed.
+//! Invariants: each change increments the auth revision, and a command that changes nothing does
+//! not; the root user and role cannot be removed while authentication is enabled. Passwords arrive
+//! already hashed.
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
@@ -21,10 +23,11 @@ use crate::outcome::{AuthEffect, Response};
 type AuthChangeResult = Result<AuthEffect, EtcdError>;
 
 impl EntryApplier {
-    /// Holds a command against the state once more: users may have changed since it was proposed.
+    /// Checks a command's permissions again at apply time, because users may have changed since it
+    /// was proposed.
     ///
-    /// Compat: as etcd, what was checked for a role alone (compaction, alarms, a new lease) is not
-    /// checked again. A fenced command is the leader's own.
+    /// Compat: as in etcd, commands that were checked only for a role (compaction, alarms, lease
+    /// grants) are not checked again. A fenced command is the leader's own and needs no check.
     pub(super) fn permit(
         &self,
         header: Option<&CommandHeader>,
@@ -74,7 +77,8 @@ impl EntryApplier {
         Ok(Response::Auth(effect?))
     }
 
-    /// Compat: enabling twice changes nothing, and enabling does not raise the revision.
+    /// Enables authentication. Compat: enabling twice changes nothing, and enabling does not
+    /// increment the auth revision.
     fn auth_enable(&mut self) -> AuthChangeResult {
         if self.root.auth.enabled {
             return Ok(AuthEffect::Other);
@@ -95,7 +99,8 @@ impl EntryApplier {
         AuthEffect::Disabled
     }
 
-    /// A token is not part of the state: every member hears of it when it applies this.
+    /// Issues a token for a user. Tokens are not part of the state; every member learns of a token
+    /// when it applies this command.
     fn authenticate(&self, request: &pb::InternalAuthenticateRequest) -> AuthChangeResult {
         if !self.root.auth.enabled {
             return Err(EtcdError::AuthNotEnabled);
@@ -151,8 +156,8 @@ impl EntryApplier {
         Ok(self.auth_changed(AuthEffect::UserEnded(request.name.clone())))
     }
 
-    /// Compat: the role root may be granted before it exists; one that is granted already changes
-    /// nothing.
+    /// Grants a role to a user. Compat: the root role may be granted before it exists, and granting
+    /// a role again changes nothing.
     fn user_grant_role(&mut self, request: &pb::AuthUserGrantRoleRequest) -> AuthChangeResult {
         let user = self.root.auth.user(&request.user).ok_or(EtcdError::UserNotFound)?;
         if request.role != ROOT && self.root.auth.role(&request.role).is_none() {
@@ -207,8 +212,8 @@ impl EntryApplier {
         Ok(self.auth_changed(AuthEffect::Other))
     }
 
-    /// Compat: of several permissions for a key, only the first is replaced by one with its range;
-    /// another one is added once more.
+    /// Grants a permission to a role. Compat: only the first permission with the same key is
+    /// updated, if its range matches; otherwise the new permission is added, even as a duplicate.
     fn role_grant_permission(
         &mut self,
         request: &pb::AuthRoleGrantPermissionRequest,
@@ -275,7 +280,7 @@ fn without_role(mut user: User, role: &str) -> User {
     user
 }
 
-/// A copy of its own: a slice of the request would keep the whole request alive.
+/// Deep-copies a permission, because a slice of the request would keep the whole request in memory.
 fn own(permission: &Permission) -> Permission {
     Permission {
         perm_type: permission.perm_type,
@@ -284,7 +289,8 @@ fn own(permission: &Permission) -> Permission {
     }
 }
 
-/// The hash that the door put into the command. Compat: the text is base64, as in etcd's log.
+/// Decodes the password hash that the Auth service put into the command. Compat: it is base64, as
+/// in etcd's log.
 fn hash(text: &str) -> Result<Bytes, EtcdError> {
     STANDARD.decode(text).map(Bytes::from).map_err(|_| EtcdError::InvalidAuthMgmt)
 }

@@ -1,4 +1,4 @@
-//! DeleteRange, alone or in a transaction, and the keys of a revoked lease.
+//! Applies DeleteRange requests, on their own or as part of a transaction.
 
 use std::ops::ControlFlow;
 
@@ -30,7 +30,7 @@ impl EntryApplier {
         Ok(Response::DeleteRange(self.checked_delete(delete)?))
     }
 
-    /// Deletes what lives in the range; nothing there is no error and no revision.
+    /// Deletes the live keys in the range. An empty range is not an error and creates no revision.
     pub(super) fn checked_delete(
         &mut self,
         delete: &DeleteRangeRequest,

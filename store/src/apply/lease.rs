@@ -1,4 +1,5 @@
-//! Leases: granted, revoked, checkpointed. Times come with the commands; there is no clock here.
+//! Applies lease grants, revocations and checkpoints. All times come from the commands; this module
+//! reads no clock.
 
 use proto::etcdserverpb::{LeaseCheckpointRequest, LeaseGrantRequest, LeaseRevokeRequest};
 use proto::status::EtcdError;
@@ -14,8 +15,8 @@ use crate::outcome::Response;
 use crate::types::LeaseId;
 
 impl EntryApplier {
-    /// The door picks an id for 0 and raises the time to its minimum before it proposes. Any other
-    /// id is legal, a negative one too.
+    /// Grants a lease. Before proposing, the gRPC service replaces ID 0 with a generated ID and
+    /// raises the TTL to the minimum. Any other ID is valid, including a negative one.
     pub(super) fn lease_grant(
         &mut self,
         grant: &LeaseGrantRequest,
@@ -34,7 +35,8 @@ impl EntryApplier {
         Ok(Response::LeaseGrant { id, ttl: grant.ttl })
     }
 
-    /// The keys go in sorted order, in one revision; no keys, no revision.
+    /// Revokes a lease and deletes its keys in sorted order, in one revision. A lease without keys
+    /// creates no revision.
     pub(super) fn lease_revoke(
         &mut self,
         revoke: &LeaseRevokeRequest,
@@ -54,8 +56,8 @@ impl EntryApplier {
         Ok(Response::LeaseRevoke)
     }
 
-    /// Records what time is left; 0 is the full time again. A lease revoked meanwhile is passed
-    /// over.
+    /// Records the remaining TTL of each lease; 0 means the full TTL. Skips leases that have been
+    /// revoked in the meantime.
     pub(super) fn lease_checkpoint(
         &mut self,
         checkpoint: &LeaseCheckpointRequest,

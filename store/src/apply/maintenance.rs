@@ -20,8 +20,10 @@ use crate::range;
 use crate::types::MemberId;
 
 impl EntryApplier {
-    /// Compat: etcd answers with those asked for, or with the one changed; alarms of unknown
-    /// members are kept.
+    /// Lists, activates or deactivates alarms.
+    ///
+    /// Compat: etcd responds with the requested alarms, or with the alarm that changed. Alarms of
+    /// unknown members are kept.
     pub(super) fn alarm(&mut self, request: &AlarmRequest) -> Response {
         let member = MemberId(request.member_id);
         let alarm = (member, request.alarm);
@@ -45,7 +47,8 @@ impl EntryApplier {
         Response::Alarm(AlarmResponse { header: Some(range::header(self.root.revision)), alarms })
     }
 
-    /// Compacts logically: what is below is refused from now on. Rows go later, in bounded steps.
+    /// Compacts logically: reads below the revision are rejected from this point on. The rows are
+    /// removed later, in bounded steps.
     pub(super) fn compaction(
         &mut self,
         request: &CompactionRequest,
@@ -58,14 +61,15 @@ impl EntryApplier {
         }
         let before = std::mem::replace(&mut self.root.compacted, request.revision);
         Arc::make_mut(&mut self.root.hashes).compacted(request.revision, before);
-        // Compat: etcd reads the current revision with a range, and counts that.
+        // Compat: etcd reads the current revision with a range request, which counts in its
+        // metrics.
         self.root.counters.add(OperationCounts::of_ranges(1));
         Ok(Response::Compaction)
     }
 
-    /// Notes a downgrade that operators begin, or that none is under way.
+    /// Records that an operator started a downgrade, or that no downgrade is in progress.
     ///
-    /// *Errors*: one is under way already, as in etcd.
+    /// *Errors*: a downgrade is already in progress, as in etcd.
     pub(super) fn downgrade(&mut self, downgrade: &Downgrade) -> Result<Response, CommandFailure> {
         if downgrade.enabled && self.root.downgrade_target.is_some() {
             return Err(EtcdError::DowngradeInProcess.into());
@@ -89,7 +93,8 @@ impl EntryApplier {
         Response::MemberAttributes
     }
 
-    /// Compat: etcd keeps the ids of members that left, and its snapshots have them.
+    /// Records the IDs of removed members. Compat: etcd keeps these IDs and includes them in its
+    /// snapshots.
     pub(super) fn note_removed(&mut self, left: &[MemberId]) {
         if left.is_empty() {
             return;

@@ -1,9 +1,10 @@
-//! Applying one entry: commands in order, on a copy of the root, into one engine batch.
+//! Applies one log entry: runs its commands in order on a copy of the root, and collects the writes
+//! in one engine batch.
 //!
-//! Invariants: total and deterministic: any command that decodes has an outcome, the same on every
-//! member, and a refused command changes nothing. Only the disk, an unknown command or a higher
-//! state machine version can fail an entry; then nothing of it is visible. Reads inside the entry
-//! see its earlier writes.
+//! Invariants: applying is total and deterministic. Every command that decodes has an outcome,
+//! which is the same on every member, and a rejected command changes nothing. Only a disk error, an
+//! unknown command or a higher state machine version can fail an entry, and then none of its
+//! effects are visible. Reads within the entry see its earlier writes.
 
 mod auth;
 mod delete;
@@ -32,11 +33,11 @@ use crate::sizes::row_bytes;
 use crate::types::{LeaseId, LogId, MemberId, Revision, RowRevision};
 use crate::view::{PendingRows, View, ViewError};
 
-/// Why a command has no response.
+/// The reason why a command produced no response.
 enum CommandFailure {
-    /// It has an error for an outcome.
+    /// The command was rejected, and this error is returned to the client.
     Outcome(EtcdError),
-    /// The member stops.
+    /// A storage error, which stops the member.
     Storage(StorageError),
 }
 
@@ -65,14 +66,14 @@ impl From<ViewError> for CommandFailure {
     }
 }
 
-/// An entry being applied.
+/// The state of a log entry while it is being applied.
 pub(crate) struct EntryApplier {
     root: Root,
     log_id: LogId,
     answers: AnswerMode,
     digest: DigestChain,
     batch: WriteBatch,
-    /// The puts of this entry: what the engine does not have yet.
+    /// The rows put by this entry, which have not been written to the engine yet.
     pending: PendingRows,
     /// The changes of the current command, all at the next revision.
     changes: Vec<Event>,
@@ -87,7 +88,8 @@ pub(crate) struct EntryEffects {
 }
 
 impl EntryApplier {
-    /// Begins the entry `log_id` on top of `root`. Invariant: it follows the last applied one.
+    /// Starts applying the entry `log_id` on top of `root`. Invariant: the entry directly follows
+    /// the last applied entry.
     pub(crate) fn new(root: Root, log_id: LogId, answers: AnswerMode) -> Self {
         let last = root.applied.map_or(0, |applied| applied.index);
         assert_eq!(log_id.index, last + 1, "entries are applied once and in order");
@@ -120,7 +122,7 @@ impl EntryApplier {
         self.root.membership = Some(StoredMembership { log_id: Some(self.log_id), bytes });
     }
 
-    /// Ends the entry: the state row joins the batch.
+    /// Finishes the entry and adds the state row to the batch.
     pub(crate) fn finish(mut self) -> EntryEffects {
         assert_eq!(self.changes.len(), 0, "entry {} has changes without a revision", self.log_id);
         let root = &mut self.root;
@@ -161,10 +163,12 @@ impl EntryApplier {
         Ok(Outcome { result, revision: Revision(self.root.revision) })
     }
 
-    /// The conditions in the command's header. Compat: alarms come before permissions.
+    /// Checks the fence term, alarms and permissions for a command. Compat: alarms are checked
+    /// before permissions.
     ///
-    /// A fenced command of another term is refused with `NotLeader`: its proposer no longer leads,
-    /// and what it wanted (an expired lease revoked, times recorded) may be untrue by now.
+    /// A command fenced to another term is rejected with `NotLeader`: its proposer has lost
+    /// leadership, so its decision (to revoke an expired lease, or to record remaining TTLs) may be
+    /// out of date.
     fn admit(
         &self,
         header: Option<&CommandHeader>,
@@ -212,13 +216,13 @@ impl EntryApplier {
         }
     }
 
-    /// The view of an operation: with the writes of this entry, and of this command.
+    /// Returns a view that includes the writes made so far by this entry and the current command.
     fn view(&self) -> View<'_> {
         let revision = self.visible_revision();
         View { root: &self.root, pending: &self.pending, revision, oldest: None }
     }
 
-    /// The revision a read in this command sees, and answers.
+    /// Returns the revision that a read within the current command sees and reports.
     fn visible_revision(&self) -> i64 {
         self.root.revision + i64::from(!self.changes.is_empty())
     }
@@ -229,7 +233,7 @@ impl EntryApplier {
         RowRevision::new(self.root.revision + 1, sub)
     }
 
-    /// Writes a key: row, index, lease, digest, event.
+    /// Writes a key, updating the row, index, lease attachment and digest, and records an event.
     fn write_put(&mut self, key: &[u8], value: &[u8], lease: LeaseId) {
         let at = self.next_row();
         let KeyState { created, version, .. } = self.root.index.put(key, at);
@@ -260,7 +264,8 @@ impl EntryApplier {
         });
     }
 
-    /// Deletes a key that is live: row, index, lease, digest, event.
+    /// Deletes a live key, updating the row, index, lease attachment and digest, and records an
+    /// event.
     fn write_tombstone(&mut self, key: &[u8]) {
         let at = self.next_row();
         self.root.index.tombstone(key, at).expect("callers delete live keys only");
@@ -280,19 +285,19 @@ impl EntryApplier {
         });
     }
 
-    /// Sets a row outside of the key-values.
+    /// Writes a row in a space other than the key-value space.
     fn write_row(&mut self, space: Space, name: &[u8], value: Bytes) {
         self.digest.put(space, name, &value);
         self.batch.put(space, Bytes::copy_from_slice(name), value);
     }
 
-    /// Removes a row outside of the key-values.
+    /// Deletes a row in a space other than the key-value space.
     fn delete_row(&mut self, space: Space, name: &[u8]) {
         self.digest.delete(space, name);
         self.batch.delete(space, Bytes::copy_from_slice(name));
     }
 
-    /// Ends a command: its changes, if any, become one revision.
+    /// Finishes a command by committing its changes, if any, as one revision.
     fn commit_changes(&mut self) {
         if self.changes.is_empty() {
             return;

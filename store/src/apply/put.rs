@@ -1,4 +1,4 @@
-//! Put, alone or in a transaction.
+//! Applies Put requests, on their own or as part of a transaction.
 
 use proto::etcdserverpb::PutRequest;
 use proto::spliced;
@@ -19,10 +19,11 @@ impl EntryApplier {
         Ok(Response::Put(self.checked_put(put)?))
     }
 
-    /// Makes a put that is known to succeed.
+    /// Applies a put that has already been validated.
     ///
-    /// A key that is to lend its value or lease, but was deleted earlier in the same transaction,
-    /// lends nothing: doors refuse such transactions, and a half applied one must not be.
+    /// If the put keeps the existing value or lease but the key was deleted earlier in the same
+    /// transaction, it gets an empty value or no lease. The gRPC service rejects such transactions,
+    /// and failing here would leave a transaction half applied.
     pub(super) fn checked_put(
         &mut self,
         put: &PutRequest,

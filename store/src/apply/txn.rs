@@ -1,4 +1,5 @@
-//! Transactions: a plan, its checks, then the operations of the taken branches.
+//! Applies transactions: builds a plan, validates it, then runs the operations of the selected
+//! branches.
 
 use proto::etcdserverpb::request_op::Request;
 use proto::etcdserverpb::{RangeRequest, TxnRequest};
@@ -22,7 +23,8 @@ impl EntryApplier {
         Ok(Response::Txn(response))
     }
 
-    /// Compat: etcd leaves the revision in the header of a nested transaction at 0.
+    /// Runs the operations of a plan. Compat: etcd leaves the revision in the header of a nested
+    /// transaction at 0.
     fn run(&mut self, plan: &TxnPlan<'_>) -> Result<spliced::TxnResponse, CommandFailure> {
         let mut responses = Vec::with_capacity(plan.operations.len());
         let mut nested = plan.nested.iter();
@@ -50,8 +52,8 @@ impl EntryApplier {
         Ok(spliced::TxnResponse { header, succeeded: plan.succeeded, responses })
     }
 
-    /// A range sees the transaction's earlier writes. It was checked, so it can fail only because
-    /// of the disk.
+    /// Runs a range request that sees the transaction's earlier writes. The request is already
+    /// validated, so only a disk error can fail it.
     fn txn_range(&self, request: &RangeRequest) -> Result<response_op::Response, CommandFailure> {
         let response = match self.answers {
             AnswerMode::Materialise => range::range(&self.view(), request)?,

@@ -1,8 +1,7 @@
-//! What is asked for, as far as permissions are concerned: one variant for each kind of call.
+//! Describes a request for the purpose of authorization, with one variant for each kind of call.
 //!
-//! Invariant: a call without a variant of its own is [`Call::Administration`], so that an
-//! overlooked call needs root.
-//! Must not know: who asks, and what is granted.
+//! Invariant: a call without its own variant is [`Call::Administration`], so an overlooked call
+//! requires root. Must not know: the caller, or which permissions are granted.
 
 use proto::etcdserverpb::alarm_request::AlarmAction;
 use proto::etcdserverpb::{DeleteRangeRequest, PutRequest, RangeRequest, TxnRequest};
@@ -10,60 +9,61 @@ use proto::log::command;
 
 use crate::types::LeaseId;
 
-/// A call, with the parts of it that decide who may make it.
+/// An API call, with the request fields that authorization depends on.
 #[derive(Clone, Copy, Debug)]
 pub enum Call<'r> {
-    /// Reads keys; also when they are streamed.
+    /// Reads keys, with either a unary or a streamed response.
     Range(&'r RangeRequest),
-    /// Watches keys: the request as it came. `[]` as the end of the range is one key, `[0]` is no
-    /// end.
+    /// Watches keys. The range is as the client sent it: a range end of `[]` means a single key,
+    /// and `[0]` means no upper bound.
     Watch {
         /// The first key; never empty.
         key: &'r [u8],
-        /// The end, in the words of a range.
+        /// The end of the range, encoded as in a range request.
         range_end: &'r [u8],
     },
     /// Writes a key.
     Put(&'r PutRequest),
     /// Deletes keys.
     DeleteRange(&'r DeleteRangeRequest),
-    /// A tree of all of these.
+    /// A transaction, which may contain reads, writes, deletions and nested transactions.
     Txn(&'r TxnRequest),
     /// Grants a lease.
     LeaseGrant,
-    /// Ends a lease and its keys.
+    /// Revokes a lease and deletes its keys.
     LeaseRevoke(LeaseId),
-    /// Keeps a lease and its keys.
+    /// Renews a lease, which keeps its keys alive.
     LeaseKeepAlive(LeaseId),
-    /// Asks for a lease's time.
+    /// Queries the remaining TTL of a lease.
     LeaseTimeToLive {
-        /// The lease.
+        /// The ID of the lease.
         id: LeaseId,
-        /// Whether its keys are asked for too.
+        /// Whether the keys attached to the lease are requested too.
         keys: bool,
     },
     /// Lists all leases.
     LeaseLeases,
-    /// Asks a member how it is.
+    /// Queries the status of a member.
     Status,
     /// Lists the members.
     MemberList,
     /// Lists alarms.
     AlarmList,
-    /// Asks whether authentication is on.
+    /// Queries whether authentication is enabled.
     AuthStatus,
-    /// Asks for a token.
+    /// Requests an auth token.
     Authenticate,
     /// Reads a user.
     UserGet(&'r str),
     /// Reads a role.
     RoleGet(&'r str),
-    /// Everything else: members, maintenance, compaction, users and roles.
+    /// Any other call: membership changes, maintenance, compaction, and management of users and
+    /// roles.
     Administration,
 }
 
 impl<'r> Call<'r> {
-    /// The call that a command of the log is.
+    /// Returns the call that corresponds to a log command.
     pub fn of(request: &'r command::Request) -> Self {
         use command::Request;
         match request {

@@ -1,19 +1,20 @@
-//! Sets of keys as merged intervals: what a user may read, or write.
+//! Sets of keys stored as merged intervals, used for the keys that a user may read or write.
 //!
-//! Invariant: intervals are sorted by their start, do not touch each other, and are not empty; so a
-//! range is covered when one interval covers it, found by one binary search.
-//! Compat: a range whose end is not above its start reads nothing, and is held against its start.
+//! Invariant: intervals are sorted by start, non-empty, and neither overlap nor touch. A range is
+//! therefore covered only if a single interval covers it, which one binary search finds. Compat: a
+//! range whose end is not above its start reads nothing, and only its start key is checked.
 
 use bytes::Bytes;
 
-/// The end of an interval, exclusive. The order is that of keys; no end is above all.
+/// The exclusive end of an interval. Ends sort like keys, and an unbounded end sorts last.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 enum IntervalEnd {
     Before(Bytes),
     Never,
 }
 
-/// The end that a request or a permission means: `[]` is the key alone, `[0]` is no end.
+/// The meaning of `range_end` in a request or permission: `[]` is a single key, and `[0]` is no
+/// upper bound.
 enum Span<'k> {
     Key,
     Before(&'k [u8]),
@@ -30,12 +31,12 @@ impl<'k> Span<'k> {
     }
 }
 
-/// See the module's page.
+/// A set of keys, stored as sorted, disjoint intervals.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct Intervals(Vec<(Bytes, IntervalEnd)>);
 
 impl Intervals {
-    /// Merges permissions, each a key and a range end.
+    /// Builds the set by merging permissions, each given as a key and a range end.
     pub(super) fn of(mut permissions: Vec<(Bytes, Bytes)>) -> Self {
         permissions.sort();
         let mut merged: Vec<(Bytes, IntervalEnd)> = Vec::with_capacity(permissions.len());
@@ -54,7 +55,7 @@ impl Intervals {
         Self(merged)
     }
 
-    /// Whether every key of the range is in the set. An empty key never is.
+    /// Returns whether every key of the range is in the set. The empty key is never in the set.
     pub(super) fn cover(&self, key: &[u8], range_end: &[u8]) -> bool {
         let above = self.0.partition_point(|(start, _)| start.as_ref() <= key);
         let Some((_, end)) = above.checked_sub(1).map(|at| &self.0[at]) else { return false };
@@ -69,7 +70,8 @@ impl Intervals {
     }
 }
 
-/// Whether an interval that begins at `key` goes on where one with this end stops.
+/// Returns whether an interval that starts at `key` overlaps or adjoins an earlier interval that
+/// ends at `end`.
 fn touches(end: &IntervalEnd, key: &Bytes) -> bool {
     match end {
         IntervalEnd::Before(end) => key <= end,
@@ -77,7 +79,7 @@ fn touches(end: &IntervalEnd, key: &Bytes) -> bool {
     }
 }
 
-/// The smallest key above this one.
+/// Returns the smallest key greater than `key`.
 fn after(key: &Bytes) -> Bytes {
     let mut next = Vec::with_capacity(key.len() + 1);
     next.extend_from_slice(key);
@@ -144,7 +146,8 @@ mod tests {
     #[test]
     fn nothing_covers_nothing() {
         assert!(!of(&[]).cover(b"a", b""));
-        // A permission that the doors refuse, met in the log: it grants nothing.
+        // The gRPC service rejects an inverted range. If such a permission is in the log anyway, it
+        // grants nothing.
         assert!(!of(&[(b"m", b"a")]).cover(b"m", b""));
     }
 }

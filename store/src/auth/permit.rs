@@ -1,9 +1,9 @@
-//! Checks the permissions that a call needs against those of its caller.
+//! Checks the permissions that a call requires against the permissions of its caller.
 //!
-//! Invariants: default deny: a call needs root unless it says otherwise; a tree needs what all its
-//! parts need, whichever branch is taken and however deep it is; a range is checked as the client
-//! sent it, before its end is rewritten (GHSA-xg4h-6gfc-h4m8).
-//! Compat: which error comes first is etcd's, text by text.
+//! Invariants: the default is to deny, so a call requires root unless it has its own rule. A
+//! transaction requires the permissions of all its operations, in both branches and at any depth. A
+//! range is checked as the client sent it, before its end is rewritten (GHSA-xg4h-6gfc-h4m8).
+//! Compat: the errors, and the order in which they are checked, match etcd.
 
 use proto::etcdserverpb::request_op::Request as Operation;
 use proto::etcdserverpb::{DeleteRangeRequest, PutRequest, RequestOp, TxnRequest};
@@ -14,7 +14,7 @@ use super::{Asker, Call};
 use crate::leases::Leases;
 use crate::types::LeaseId;
 
-/// Whether `asker` may make `call` in this state. Nothing is asked while authentication is off.
+/// Checks that `asker` may make `call`. Every call is allowed while authentication is disabled.
 pub(crate) fn permit(
     auth: &AuthState,
     leases: &Leases,
@@ -33,7 +33,7 @@ struct Permit<'s> {
     asker: Asker<'s>,
 }
 
-/// What is done with keys.
+/// The kind of access to keys.
 #[derive(Clone, Copy)]
 enum Use {
     Read,
@@ -73,7 +73,8 @@ impl Permit<'_> {
         }
     }
 
-    /// Requires any user. Compat: a certificate without a name counts as one.
+    /// Requires an authenticated user. Compat: a client certificate without a name counts as a
+    /// user.
     fn user(&self) -> PermitResult {
         match self.asker.username.is_empty() && self.asker.auth_revision == 0 {
             true => Err(EtcdError::UserEmpty),
@@ -81,7 +82,8 @@ impl Permit<'_> {
         }
     }
 
-    /// Compat: the auth revision is not looked at: an older token of root still administers.
+    /// Requires the root role. Compat: the auth revision is not checked, so an older root token is
+    /// still accepted for administration.
     fn root(&self) -> PermitResult {
         if self.asker.username.is_empty() {
             return Err(EtcdError::UserEmpty);
@@ -116,9 +118,9 @@ impl Permit<'_> {
         if covered { Ok(()) } else { Err(EtcdError::PermissionDenied) }
     }
 
-    /// A put can also affect the other keys of a lease, and return the previous value
-    /// (GHSA-x35m-3gp4-4fh5). Compat: a kept value or lease is not returned, and needs no further
-    /// permission.
+    /// Authorizes a put, which can also affect the other keys of a lease and return the previous
+    /// value (GHSA-x35m-3gp4-4fh5). Compat: keeping the existing value or lease does not reveal it,
+    /// and needs no further permission.
     fn put(&self, put: &PutRequest) -> PermitResult {
         self.keys(Use::Write, &put.key, &[])?;
         self.lease(Use::Write, LeaseId(put.lease))?;
@@ -155,7 +157,8 @@ impl Permit<'_> {
         }
     }
 
-    /// All keys of a lease; one without keys, or that does not exist, needs nothing.
+    /// Requires access to all keys of a lease. A lease that has no keys or does not exist needs no
+    /// permission.
     fn lease(&self, what: Use, id: LeaseId) -> PermitResult {
         if id == LeaseId(0) || self.root().is_ok() {
             return Ok(());

@@ -1,8 +1,8 @@
-//! Users, roles and the switch, as one moment knows them.
+//! A point-in-time view of users, roles and whether authentication is enabled.
 //!
-//! Invariants: a user's roles are sorted and name each role once; a role's permissions are sorted
-//! by their key. Persistent maps: a clone is cheap and never changes. What a user is granted is
-//! merged when it is first asked for, and forgotten when the user or one of the roles changes.
+//! Invariants: a user's roles are sorted and unique, and a role's permissions are sorted by key.
+//! The maps are persistent, so a clone is cheap and never changes. A user's permissions are merged
+//! on first use, and the result is discarded when the user or one of its roles changes.
 
 use std::sync::{Arc, OnceLock};
 
@@ -12,13 +12,13 @@ use rpds::RedBlackTreeMapSync;
 
 use super::intervals::Intervals;
 
-/// The user, and the role, that may do everything.
+/// The name of the user, and of the role, that has all permissions.
 pub const ROOT: &str = "root";
 
-/// The auth revision before anything changed. Source: etcd.
+/// The initial auth revision. Source: etcd.
 const FIRST_REVISION: u64 = 1;
 
-/// What a user may do with keys.
+/// The keys that a user may read and write.
 #[derive(Debug)]
 pub(super) struct KeyPermissions {
     pub(super) read: Intervals,
@@ -41,7 +41,8 @@ impl Account {
         self.user.roles.iter().any(|own| own == role)
     }
 
-    /// The merged grants. `state` is the one that this account is of.
+    /// Returns the merged permissions of the user's roles. `state` must be the state that contains
+    /// this account.
     pub(super) fn granted(&self, state: &AuthState) -> &KeyPermissions {
         self.granted.get_or_init(|| {
             let permissions = self.user.roles.iter().filter_map(|role| state.roles.get(role));
@@ -59,12 +60,12 @@ impl Account {
     }
 }
 
-/// See the module's page.
+/// The users, roles and authentication setting at one point in the log.
 #[derive(Clone, Debug)]
 pub struct AuthState {
-    /// Whether calls must come from a user.
+    /// Whether authentication is enabled.
     pub(crate) enabled: bool,
-    /// Rises with each change of users, roles and permissions.
+    /// The auth revision, which increases with each change to users, roles or permissions.
     pub(crate) revision: u64,
     accounts: RedBlackTreeMapSync<String, Arc<Account>>,
     roles: RedBlackTreeMapSync<String, Arc<Role>>,
@@ -82,32 +83,32 @@ impl Default for AuthState {
 }
 
 impl AuthState {
-    /// Whether calls must come from a user.
+    /// Returns whether authentication is enabled.
     pub fn enabled(&self) -> bool {
         self.enabled
     }
 
-    /// The revision of users, roles and permissions; 1 before any change.
+    /// Returns the revision of users, roles and permissions, which is 1 before any change.
     pub fn revision(&self) -> u64 {
         self.revision
     }
 
-    /// A user by name, with the hash of its password.
+    /// Returns the user with this name, including its password hash.
     pub fn user(&self, name: &str) -> Option<&User> {
         self.accounts.get(name).map(|account| &account.user)
     }
 
-    /// All users, by rising name.
+    /// Returns all users, sorted by name.
     pub fn users(&self) -> impl Iterator<Item = &User> {
         self.accounts.values().map(|account| &account.user)
     }
 
-    /// A role by name.
+    /// Returns the role with this name.
     pub fn role(&self, name: &str) -> Option<&Role> {
         self.roles.get(name).map(|role| role.as_ref())
     }
 
-    /// All roles, by rising name.
+    /// Returns all roles, sorted by name.
     pub fn roles(&self) -> impl Iterator<Item = &Role> {
         self.roles.values().map(|role| role.as_ref())
     }
@@ -136,7 +137,7 @@ impl AuthState {
         self.forget_grants(name);
     }
 
-    /// The users that have a role, by rising name.
+    /// Returns the users that have `role`, sorted by name.
     pub(crate) fn users_with(&self, role: &str) -> Vec<User> {
         let with = self.accounts.values().filter(|account| account.has_role(role));
         with.map(|account| account.user.clone()).collect()

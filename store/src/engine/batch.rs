@@ -1,38 +1,38 @@
-//! A batch of writes: what an engine applies as one atom.
+//! A batch of writes that an engine applies atomically.
 //!
-//! Operations take effect in the order in which they were added: a later one wins over an earlier
-//! one.
+//! Operations take effect in the order in which they were added, so a later write overrides an
+//! earlier one.
 
 use bytes::Bytes;
 
 use super::Space;
 
-/// One write.
+/// A single write in a batch.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Operation {
     /// Sets a key.
     Put {
-        /// The space.
+        /// The key space to write to.
         space: Space,
-        /// The key.
+        /// The key to set.
         key: Bytes,
-        /// The value.
+        /// The new value.
         value: Bytes,
     },
     /// Removes a key, if it is there.
     Delete {
-        /// The space.
+        /// The key space to delete from.
         space: Space,
-        /// The key.
+        /// The key to delete.
         key: Bytes,
     },
     /// Removes all keys with `from <= key < to`.
     DeleteRange {
-        /// The space.
+        /// The key space to delete from.
         space: Space,
         /// The first key, inclusive.
         from: Bytes,
-        /// The end, exclusive. Not after `from`: nothing is removed.
+        /// The exclusive end of the range. Nothing is removed unless it is greater than `from`.
         to: Bytes,
     },
 }
@@ -45,7 +45,7 @@ pub struct WriteBatch {
 }
 
 impl WriteBatch {
-    /// An empty batch.
+    /// Creates an empty batch.
     pub fn new() -> Self {
         Self::default()
     }
@@ -71,22 +71,22 @@ impl WriteBatch {
         self.operations.push(Operation::DeleteRange { space, from, to });
     }
 
-    /// The writes, in order.
+    /// Returns the writes in order.
     pub fn operations(&self) -> &[Operation] {
         &self.operations
     }
 
-    /// Whether there is nothing to do.
+    /// Returns whether the batch has no writes.
     pub fn is_empty(&self) -> bool {
         self.operations.is_empty()
     }
 
-    /// The number of writes.
+    /// Returns the number of writes.
     pub fn len(&self) -> usize {
         self.operations.len()
     }
 
-    /// *Units*: bytes of all keys and values.
+    /// Returns the total size of all keys and values. *Units*: bytes.
     pub fn bytes(&self) -> usize {
         self.bytes
     }

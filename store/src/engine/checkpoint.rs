@@ -1,7 +1,7 @@
-//! A consistent copy of an engine, as named files that can be sent, and the place where one is
-//! received.
+//! Checkpoints, which are consistent copies of an engine as a set of named files, and the sink that
+//! receives them.
 //!
-//! Neither side knows how the bytes travel.
+//! Neither side knows how the bytes are transported.
 
 use std::sync::Arc;
 
@@ -10,12 +10,12 @@ use bytes::Bytes;
 use super::{Engine, Space};
 use crate::error::StorageError;
 
-/// One file of a checkpoint: its name and what its bytes must add up to.
+/// The name, size and checksum of one checkpoint file.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct CheckpointFile {
     /// A plain file name: no separators.
     pub name: String,
-    /// *Units*: bytes.
+    /// The size of the file. *Units*: bytes.
     pub bytes: u64,
     /// CRC-32C of the whole file.
     pub crc32c: u32,
@@ -23,35 +23,37 @@ pub struct CheckpointFile {
 
 /// A finished, unchanging copy of an engine. Dropping it removes its files.
 pub trait Checkpoint: Send + Sync {
-    /// The files, sorted by name.
+    /// Returns the checkpoint's files, sorted by name.
     fn files(&self) -> &[CheckpointFile];
 
-    /// Up to `bytes_max` bytes of a file from `offset`; empty at and after its end.
+    /// Reads up to `bytes_max` bytes of a file from `offset`. Returns no bytes at or after the end
+    /// of the file.
     fn read(&self, name: &str, offset: u64, bytes_max: usize) -> Result<Bytes, StorageError>;
 
-    /// A row of the copy: what a member that installs it will find.
+    /// Reads a row from the checkpoint, as a member that installs the checkpoint would see it.
     fn get(&self, space: Space, key: &[u8]) -> Result<Option<Bytes>, StorageError>;
 }
 
 /// Receives the files of a checkpoint into a generation that is not current yet.
 ///
-/// A sink may outlive the connection that fills it: what is there stays until the sink is dropped.
+/// A sink may outlive the connection that fills it: received data is kept until the sink is
+/// dropped.
 ///
-/// *Cancellation*: dropping the sink removes what was received.
+/// *Cancellation*: dropping the sink removes the received data.
 pub trait CheckpointSink: Send {
-    /// Writes bytes of a file at `offset`; files come into being by the first write (an empty one
-    /// too).
+    /// Writes bytes to a file at `offset`. The first write creates the file, even if it has no
+    /// bytes.
     fn write(&mut self, name: &str, offset: u64, bytes: &[u8]) -> Result<(), StorageError>;
 
-    /// Removes a file that is not wanted any more; one that never came is fine.
+    /// Removes a file that is not needed. It is not an error if the file was never received.
     fn discard(&mut self, name: &str) -> Result<(), StorageError>;
 
-    /// Compares what was received with the announced files, makes it durable and current, and opens
-    /// it.
+    /// Verifies the received files against `expected`, makes the generation durable and current,
+    /// and opens it.
     ///
-    /// *Errors*: [`StorageError::Received`] when a file is missing, superfluous, short or altered:
-    /// the current generation stays. *Durability*: on return the new generation is current, also
-    /// after a crash.
+    /// *Errors*: [`StorageError::Received`] if a file is missing, unexpected, truncated or altered;
+    /// the current generation is then unchanged. *Durability*: on return the new generation is
+    /// current, even after a crash.
     fn finish(
         self: Box<Self>,
         expected: &[CheckpointFile],

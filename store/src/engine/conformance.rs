@@ -1,8 +1,7 @@
-//! What every engine must do, as checks that run on any of them.
+//! The conformance suite: checks that every storage engine must pass.
 //!
-//! [`engine_conformance!`](crate::engine_conformance) makes one test of each check. They talk to
-//! the traits and to nothing behind them; what a power cut does to the disk below an engine is not
-//! tested here.
+//! [`engine_conformance!`](crate::engine_conformance) generates one test for each check. The checks
+//! use only the engine traits. They do not test the effect of a power loss on the underlying disk.
 
 use std::ops::ControlFlow;
 use std::path::PathBuf;
@@ -15,20 +14,21 @@ use super::{
 };
 use crate::error::StorageError;
 
-/// A member on the engine under test, starting empty. Removed with the value.
+/// The storage of one member on the engine under test. It starts empty and is removed on drop.
 pub trait EngineUnderTest {
-    /// The member's generations.
+    /// Returns the member's engine generations.
     fn engines(&self) -> &dyn Engines;
-    /// A path at which a checkpoint can be made, different at each call.
+    /// Returns a new path for a checkpoint on each call.
     fn checkpoint_path(&self) -> PathBuf;
-    /// Ends the engine's process without warning and starts it again: what was not flushed may be
-    /// gone.
+    /// Simulates a crash and restart of the engine's process. Unflushed writes may be lost.
     fn crash(&mut self, engine: Arc<dyn Engine>) -> Arc<dyn Engine>;
-    /// Whether a crash loses all that was not flushed, so that its loss can be asserted.
+    /// Returns whether a crash always loses all unflushed writes, so that a test can assert the
+    /// loss.
     fn loses_all_unflushed(&self) -> bool;
 }
 
-/// Makes a test of each check: `engine_conformance!(expression that makes a fresh Subject)`.
+/// Generates one test for each conformance check. The argument is an expression that creates a
+/// fresh `EngineUnderTest`.
 #[macro_export]
 macro_rules! engine_conformance {
     ($subject:expr) => {
@@ -97,7 +97,7 @@ fn all_keys(engine: &dyn Engine, space: Space) -> Vec<String> {
     keys(engine, space, "", None, Direction::Ascending)
 }
 
-/// Later operations of a batch win over earlier ones.
+/// Checks that later operations in a batch override earlier ones.
 pub fn batch_applies_in_order(subject: &mut dyn EngineUnderTest) {
     let engine = open(subject);
     let mut batch = WriteBatch::new();
@@ -116,7 +116,7 @@ pub fn batch_applies_in_order(subject: &mut dyn EngineUnderTest) {
     assert_eq!(all_keys(&*engine, Space::Meta), ["a", "c", "e"]);
 }
 
-/// One batch writes to all spaces, and they do not mix.
+/// Checks that one batch can write to all spaces, and that the spaces stay separate.
 pub fn batch_spans_spaces(subject: &mut dyn EngineUnderTest) {
     let engine = open(subject);
     let mut batch = WriteBatch::new();
@@ -129,7 +129,8 @@ pub fn batch_spans_spaces(subject: &mut dyn EngineUnderTest) {
     }
 }
 
-/// `get` and `multi_get` agree, keep the order of the asked keys, and see the last write.
+/// Checks that `get` and `multi_get` agree, keep the order of the requested keys, and see the
+/// latest write.
 pub fn reads_see_the_last_write(subject: &mut dyn EngineUnderTest) {
     let engine = open(subject);
     put(&*engine, Space::Leases, &[("a", "1"), ("b", "2")]);
@@ -142,7 +143,7 @@ pub fn reads_see_the_last_write(subject: &mut dyn EngineUnderTest) {
     assert_eq!(get(&*engine, Space::Meta, "a"), None);
 }
 
-/// Rows come in the order of their bytes, in both directions, flushed or not.
+/// Checks that a scan returns flushed and unflushed rows in byte order, in both directions.
 pub fn scan_is_ordered_both_ways(subject: &mut dyn EngineUnderTest) {
     let engine = open(subject);
     put(&*engine, Space::KeyValues, &[("b", "1"), ("ab", "1"), ("", "1")]);
@@ -154,7 +155,8 @@ pub fn scan_is_ordered_both_ways(subject: &mut dyn EngineUnderTest) {
     assert_eq!(keys(&*engine, Space::KeyValues, "", None, Direction::Descending), expected);
 }
 
-/// The lower bound is inclusive, the upper exclusive; a backward range is empty.
+/// Checks that a scan's lower bound is inclusive, its upper bound is exclusive, and an inverted
+/// range is empty.
 pub fn scan_respects_its_bounds(subject: &mut dyn EngineUnderTest) {
     let engine = open(subject);
     put(&*engine, Space::KeyValues, &[("a", "1"), ("b", "1"), ("c", "1"), ("d", "1")]);
@@ -172,7 +174,7 @@ pub fn scan_respects_its_bounds(subject: &mut dyn EngineUnderTest) {
     }
 }
 
-/// A visitor that breaks is not called again.
+/// Checks that a scan stops once the visitor returns `Break`.
 pub fn scan_stops_when_told(subject: &mut dyn EngineUnderTest) {
     let engine = open(subject);
     put(&*engine, Space::KeyValues, &[("a", "1"), ("b", "1"), ("c", "1")]);
@@ -185,7 +187,7 @@ pub fn scan_stops_when_told(subject: &mut dyn EngineUnderTest) {
     assert_eq!(seen, 2);
 }
 
-/// Writes during a scan are not seen by it.
+/// Checks that a scan does not see writes made while it runs.
 pub fn scan_sees_one_moment(subject: &mut dyn EngineUnderTest) {
     let engine = open(subject);
     put(&*engine, Space::KeyValues, &[("a", "1"), ("c", "1")]);
@@ -200,7 +202,7 @@ pub fn scan_sees_one_moment(subject: &mut dyn EngineUnderTest) {
     assert_eq!(get(&*engine, Space::KeyValues, "c").as_deref(), Some("2"));
 }
 
-/// A visitor may read, scan and flush.
+/// Checks that a scan's visitor may read from, scan and flush the engine.
 pub fn scan_visitor_may_use_the_engine(subject: &mut dyn EngineUnderTest) {
     let engine = open(subject);
     put(&*engine, Space::KeyValues, &[("a", "b"), ("b", "a")]);
@@ -213,7 +215,7 @@ pub fn scan_visitor_may_use_the_engine(subject: &mut dyn EngineUnderTest) {
     engine.scan(Space::KeyValues, b"", None, Direction::Descending, &mut visit).expect("scans");
 }
 
-/// `delete_range` takes its first key and leaves its end, flushed rows included.
+/// Checks that `delete_range` removes its start key but not its end key, including flushed rows.
 pub fn delete_range_is_half_open(subject: &mut dyn EngineUnderTest) {
     let engine = open(subject);
     put(&*engine, Space::KeyValues, &[("a", "1"), ("b", "1"), ("c", "1"), ("d", "1")]);
@@ -230,7 +232,7 @@ pub fn delete_range_is_half_open(subject: &mut dyn EngineUnderTest) {
     assert!(left == ["a", "d"] || left == ["a", "b", "c", "d"], "{left:?}");
 }
 
-/// An empty key is a key and an empty value a value.
+/// Checks that empty keys and empty values are stored like any others.
 pub fn empty_keys_and_values_are_rows(subject: &mut dyn EngineUnderTest) {
     let engine = open(subject);
     put(&*engine, Space::Alarms, &[("", ""), ("a", "")]);
@@ -240,7 +242,7 @@ pub fn empty_keys_and_values_are_rows(subject: &mut dyn EngineUnderTest) {
     assert_eq!(all_keys(&*engine, Space::Alarms), ["", "a"]);
 }
 
-/// `persisted` answers from the last flush, for every space.
+/// Checks that `persisted` returns the state as of the last flush, in every space.
 pub fn persisted_lags_behind_until_a_flush(subject: &mut dyn EngineUnderTest) {
     let engine = open(subject);
     let persisted = |space| text(engine.persisted(space, b"a").expect("reads"));
@@ -260,7 +262,7 @@ pub fn persisted_lags_behind_until_a_flush(subject: &mut dyn EngineUnderTest) {
     assert_eq!((persisted(Space::Meta).as_deref(), persisted(Space::KeyValues)), (Some("2"), None));
 }
 
-/// After a crash every flushed row is there, and `persisted` was right.
+/// Checks that every flushed row survives a crash, with the value that `persisted` reported.
 pub fn crash_keeps_what_was_flushed(subject: &mut dyn EngineUnderTest) {
     let engine = open(subject);
     for space in Space::ALL {
@@ -279,7 +281,7 @@ pub fn crash_keeps_what_was_flushed(subject: &mut dyn EngineUnderTest) {
     }
 }
 
-/// After a crash the spaces hold the rows of one prefix of the batches.
+/// Checks that after a crash all spaces reflect the same prefix of the written batches.
 pub fn crash_never_splits_a_batch(subject: &mut dyn EngineUnderTest) {
     let mut engine = open(subject);
     let mut written = 0_u32;
@@ -306,8 +308,8 @@ pub fn crash_never_splits_a_batch(subject: &mut dyn EngineUnderTest) {
     }
 }
 
-/// A checkpoint does not follow later writes, holds unflushed rows, and has its files sorted by
-/// name.
+/// Checks that a checkpoint includes unflushed rows, excludes later writes, and lists its files
+/// sorted by name.
 pub fn checkpoint_holds_the_state_of_its_moment(subject: &mut dyn EngineUnderTest) {
     let engine = open(subject);
     put(&*engine, Space::Meta, &[("a", "1")]);
@@ -323,7 +325,8 @@ pub fn checkpoint_holds_the_state_of_its_moment(subject: &mut dyn EngineUnderTes
     assert!(engine.persisted(Space::Meta, b"b").expect("reads").is_some());
 }
 
-/// The pieces of every file add up to its length and checksum, and reading past the end is empty.
+/// Checks that the chunks of each checkpoint file match its length and checksum, and that reading
+/// past the end returns nothing.
 pub fn checkpoint_reads_in_pieces(subject: &mut dyn EngineUnderTest) {
     let engine = open(subject);
     put(&*engine, Space::KeyValues, &[("a", "1"), ("b", "2")]);
@@ -360,7 +363,8 @@ fn send(checkpoint: &dyn Checkpoint, sink: &mut dyn CheckpointSink) {
     }
 }
 
-/// Writes `rows`, checkpoints them and receives the checkpoint as the member's next generation.
+/// Checkpoints `engine` and installs the checkpoint as the member's next generation. `alter` may
+/// modify the list of expected files.
 fn pass_through_a_checkpoint(
     subject: &dyn EngineUnderTest,
     engine: &dyn Engine,
@@ -374,7 +378,7 @@ fn pass_through_a_checkpoint(
     sink.finish(&files)
 }
 
-/// What one generation sends, another holds: every row of every space, and it goes on from there.
+/// Checks that an installed checkpoint has every row of every space and accepts further writes.
 pub fn checkpoint_is_received_elsewhere(subject: &mut dyn EngineUnderTest) {
     let engine = open(subject);
     for space in Space::ALL {
@@ -390,8 +394,8 @@ pub fn checkpoint_is_received_elsewhere(subject: &mut dyn EngineUnderTest) {
     assert_eq!(all_keys(&*received, Space::Meta), ["a", "b", "c"]);
 }
 
-/// A file whose bytes differ from the announced checksum is refused, and the current generation
-/// stays.
+/// Checks that a file with the wrong checksum is rejected and leaves the current generation in
+/// place.
 pub fn altered_checkpoint_is_refused(subject: &mut dyn EngineUnderTest) {
     let engine = open(subject);
     put(&*engine, Space::Meta, &[("a", "1")]);
@@ -402,7 +406,7 @@ pub fn altered_checkpoint_is_refused(subject: &mut dyn EngineUnderTest) {
     assert_eq!(get(&*engine, Space::Meta, "a").as_deref(), Some("1"));
 }
 
-/// A missing file is refused.
+/// Checks that a checkpoint with a missing file is rejected.
 pub fn incomplete_checkpoint_is_refused(subject: &mut dyn EngineUnderTest) {
     let engine = open(subject);
     let missing = CheckpointFile { name: "zzz".to_owned(), bytes: 0, crc32c: 0 };
@@ -410,7 +414,7 @@ pub fn incomplete_checkpoint_is_refused(subject: &mut dyn EngineUnderTest) {
     assert!(matches!(refused, Err(StorageError::Received(_))));
 }
 
-/// A file that was discarded is as if it had never come, and may come again.
+/// Checks that a discarded file is treated as never received and can be sent again.
 pub fn discarded_file_is_not_received(subject: &mut dyn EngineUnderTest) {
     let engine = open(subject);
     put(&*engine, Space::Meta, &[("a", "1")]);
@@ -426,7 +430,8 @@ pub fn discarded_file_is_not_received(subject: &mut dyn EngineUnderTest) {
     assert_eq!(get(&*received, Space::Meta, "a").as_deref(), Some("1"));
 }
 
-/// A sink that is dropped leaves nothing, and another one may follow.
+/// Checks that dropping an unfinished sink leaves nothing behind, and that a later transfer
+/// succeeds.
 pub fn unfinished_sink_changes_nothing(subject: &mut dyn EngineUnderTest) {
     let engine = open(subject);
     put(&*engine, Space::Meta, &[("a", "1")]);
@@ -441,7 +446,8 @@ pub fn unfinished_sink_changes_nothing(subject: &mut dyn EngineUnderTest) {
     pass_through_a_checkpoint(subject, &*engine, |_| ()).expect("a later one is received");
 }
 
-/// After an install the old generation still serves its readers, and does not affect the new one.
+/// Checks that after an install the old generation still serves its readers and does not affect the
+/// new generation.
 pub fn install_replaces_and_old_readers_go_on(subject: &mut dyn EngineUnderTest) {
     let old = open(subject);
     put(&*old, Space::Meta, &[("a", "1")]);
@@ -454,7 +460,7 @@ pub fn install_replaces_and_old_readers_go_on(subject: &mut dyn EngineUnderTest)
     assert_eq!(all_keys(&*new, Space::Meta), ["a", "new"]);
 }
 
-/// The installed generation is the one found after a crash.
+/// Checks that the installed generation is still current after a crash.
 pub fn install_survives_a_crash(subject: &mut dyn EngineUnderTest) {
     let old = open(subject);
     put(&*old, Space::Meta, &[("a", "1")]);
@@ -468,7 +474,7 @@ pub fn install_survives_a_crash(subject: &mut dyn EngineUnderTest) {
     assert_eq!(all_keys(&*engine, Space::Meta), ["a", "new"]);
 }
 
-/// Reclaiming room changes no row.
+/// Checks that reclaiming disk space does not change any row.
 pub fn reclaim_keeps_every_row(subject: &mut dyn EngineUnderTest) {
     let engine = open(subject);
     put(&*engine, Space::KeyValues, &[("a", "1"), ("b", "1"), ("c", "1")]);
@@ -482,13 +488,14 @@ pub fn reclaim_keeps_every_row(subject: &mut dyn EngineUnderTest) {
     assert_eq!(get(&*engine, Space::KeyValues, "c").as_deref(), Some("2"));
 }
 
-/// The sizes rise with rows and fall after rows are deleted and their room reclaimed.
+/// Checks that the reported size grows as rows are written, and shrinks once they are deleted and
+/// their space is reclaimed.
 pub fn sizes_follow_the_rows(subject: &mut dyn EngineUnderTest) {
     let engine = open(subject);
     let empty = engine.file_bytes();
     for number in 0..64_u32 {
         let mut batch = WriteBatch::new();
-        // Not compressible: a multiplicative walk over bytes.
+        // Multiplicative hashing produces bytes that do not compress.
         let value = (0..32_768_u32).map(|at| (at ^ number).wrapping_mul(2_654_435_761) >> 24);
         let value: Vec<u8> = value.map(|byte| u8::try_from(byte).expect("eight bits")).collect();
         batch.put(Space::KeyValues, format!("row {number}"), value);
@@ -504,7 +511,8 @@ pub fn sizes_follow_the_rows(subject: &mut dyn EngineUnderTest) {
     assert!(engine.file_bytes() < full, "{full}, {}", engine.file_bytes());
 }
 
-/// Each scan of a snapshot sees the same rows, whatever is written or reclaimed meanwhile.
+/// Checks that every scan of a snapshot sees the same rows, regardless of writes or reclaims in
+/// between.
 pub fn a_snapshot_keeps_its_rows(subject: &mut dyn EngineUnderTest) {
     let engine = open(subject);
     let mut batch = WriteBatch::new();

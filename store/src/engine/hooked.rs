@@ -13,16 +13,16 @@ use crate::error::StorageError;
 
 /// Hooks that run before an engine is called.
 pub trait EngineHooks: Send + Sync {
-    /// Before a write; returns what is written in its place.
+    /// Runs before a write, and returns the batch to write instead.
     fn before_write(&self, batch: WriteBatch) -> WriteBatch {
         batch
     }
 
-    /// Before rows of a space are read.
+    /// Runs before rows are read from a space.
     fn before_read(&self, _space: Space) {}
 }
 
-/// See the module's page.
+/// An engine wrapper that calls hooks before reads and writes.
 pub struct HookedEngine<A> {
     engine: Arc<dyn Engine>,
     hooks: A,

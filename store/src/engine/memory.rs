@@ -1,7 +1,8 @@
-//! The engine in memory: persistent maps, so that a snapshot, a flush and a checkpoint are clones.
+//! The in-memory engine. It uses persistent maps, so snapshots, flushes and checkpoints are cheap
+//! clones.
 //!
-//! Durability is played: [`Memory::crash`] returns to what was last flushed. Simulation and tests
-//! run on it, and `--ephemeral` members.
+//! Durability is simulated: [`Memory::crash`] reverts to the last flushed state. The simulation,
+//! tests and `--ephemeral` members use this engine.
 
 use std::collections::BTreeMap;
 use std::ops::Bound;
@@ -17,15 +18,15 @@ use super::{
 };
 use crate::error::StorageError;
 
-/// The file of a checkpoint that holds a space's rows: key length, key, value length, value. A
-/// space without rows has no file.
+/// Returns the name of the checkpoint file for a space. Each row in the file is stored as key
+/// length, key, value length, value. An empty space has no file.
 fn file_of(space: Space) -> String {
     format!("{}.rows", space.name())
 }
 
 type SpaceRows = RedBlackTreeMapSync<Bytes, Bytes>;
 
-/// All spaces at one moment. A clone is cheap and never changes.
+/// A point-in-time image of all spaces. A clone is cheap and never changes.
 #[derive(Clone)]
 struct Image {
     spaces: [SpaceRows; Space::ALL.len()],
@@ -38,16 +39,17 @@ impl Default for Image {
     }
 }
 
-/// Faults to come: each counts the operations left until one fails. Simulation only.
+/// Faults to inject, each as a countdown of operations until the failure. Used only by the
+/// simulation.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Faults {
-    /// The write that fails: 1 is the next one. 0: none.
+    /// The countdown to a failing write: 1 fails the next write, and 0 disables the fault.
     pub write: u64,
-    /// The flush that fails: 1 is the next one. 0: none.
+    /// The countdown to a failing flush: 1 fails the next flush, and 0 disables the fault.
     pub flush: u64,
 }
 
-/// See the module's page. Clones share the same contents.
+/// An engine that keeps all rows in memory. Clones share the same contents.
 #[derive(Clone, Default)]
 pub struct Memory {
     state: Arc<Mutex<EngineState>>,
@@ -61,18 +63,18 @@ struct EngineState {
 }
 
 impl Memory {
-    /// An empty engine.
+    /// Creates an empty engine.
     pub fn new() -> Self {
         Self::default()
     }
 
-    /// Loses everything that was not flushed, as a power cut would.
+    /// Discards all unflushed writes, as a power loss would.
     pub fn crash(&self) {
         let mut state = self.lock();
         state.current = state.flushed.clone();
     }
 
-    /// Sets the faults to come, in place of those set before.
+    /// Replaces the pending injected faults.
     pub fn set_faults(&self, faults: Faults) {
         self.lock().faults = faults;
     }
@@ -92,7 +94,7 @@ impl Memory {
     }
 }
 
-/// Counts one operation down; true when it is the one that fails.
+/// Decrements a fault countdown, and returns whether the current operation must fail.
 fn is_due(operations_left: &mut u64) -> bool {
     let due = *operations_left == 1;
     *operations_left = operations_left.saturating_sub(1);
@@ -224,7 +226,7 @@ impl Image {
         }
     }
 
-    /// The files of the image, by name.
+    /// Encodes the image as checkpoint files, keyed by file name.
     fn encode(&self) -> BTreeMap<String, Bytes> {
         let mut files = BTreeMap::new();
         for space in Space::ALL {
@@ -242,7 +244,7 @@ impl Image {
         files
     }
 
-    /// The image that these files encode; `None` when they encode none.
+    /// Decodes an image from checkpoint files. Returns `None` if the files are malformed.
     fn decode(files: BTreeMap<String, Bytes>) -> Option<Self> {
         let mut image = Image::default();
         for (name, mut bytes) in files {
@@ -292,26 +294,26 @@ impl Checkpoint for MemoryCheckpoint {
     }
 }
 
-/// The generations of a member in memory. Clones share them: a clone kept aside survives the
-/// member's "process", and hands its engine to the next one.
+/// A member's in-memory engine generations. Clones share state, so a clone that outlives a
+/// simulated process passes the engine on to the restarted process.
 #[derive(Clone, Default)]
 pub struct MemoryEngines {
     current: Arc<Mutex<Memory>>,
 }
 
 impl MemoryEngines {
-    /// A member that never ran.
+    /// Creates the empty storage of a new member.
     pub fn new() -> Self {
         Self::default()
     }
 
-    /// The engine of the current generation, to crash it or to set faults.
+    /// Returns the engine of the current generation, so that a test can crash it or inject faults.
     pub fn current(&self) -> Memory {
         self.current.lock().expect("no code panics while it holds the pointer").clone()
     }
 
-    /// Loses everything that was not flushed. The engine of the lost process is cut off: what it
-    /// may still write goes nowhere.
+    /// Discards all unflushed writes. The engine of the crashed process is detached, so any further
+    /// writes to it have no effect on the member.
     pub fn crash(&self) {
         let mut current = self.current.lock().expect("no code panics while it holds the pointer");
         let flushed = current.lock().flushed.clone();

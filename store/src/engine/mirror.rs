@@ -1,7 +1,8 @@
-//! Two engines side by side: every write goes to both, every answer must be the same.
+//! Runs two engines side by side: every write goes to both, and every read must return the same
+//! result.
 //!
-//! For tests: it panics when the engines differ. Files, sizes and snapshots are the first
-//! engine's.
+//! For tests only: it panics when the engines differ. Checkpoints, sizes and snapshots come from
+//! the first engine.
 
 use std::ops::ControlFlow;
 use std::path::Path;
@@ -12,11 +13,11 @@ use bytes::Bytes;
 use super::{Checkpoint, Direction, Engine, EngineSnapshot, Space, Visitor, WriteBatch};
 use crate::error::StorageError;
 
-/// See the module's page.
+/// An engine that writes to two engines and asserts that their reads agree.
 pub struct MirrorEngine {
     first: Arc<dyn Engine>,
     second: Arc<dyn Engine>,
-    /// Written batches reach both engines before anyone compares them.
+    /// Ensures that a batch reaches both engines before any read compares them.
     order: RwLock<()>,
 }
 
@@ -53,7 +54,7 @@ impl Engine for MirrorEngine {
         self.compare("multi_get", |engine| engine.multi_get(space, keys))
     }
 
-    /// Both scans run to their end before the visitor sees the first row.
+    /// Completes the scan on both engines before passing the first row to the visitor.
     fn scan(
         &self,
         space: Space,
@@ -99,7 +100,7 @@ impl Engine for MirrorEngine {
         let _order = self.order.write().expect("a difference was found before");
         self.first.reclaim()?;
         self.second.reclaim()?;
-        // The first may have flushed on the way.
+        // The first engine may have flushed while reclaiming, so flush both.
         self.first.flush()?;
         self.second.flush()
     }

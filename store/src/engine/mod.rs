@@ -1,12 +1,13 @@
-//! The interface of key-value engines: atomic batches, ordered reads, and known durability.
+//! The interface of key-value engines: atomic batches, ordered reads, and explicit durability.
 //!
-//! Invariants every engine holds (checked by the conformance suite):
-//! - a [`WriteBatch`] is visible as a whole or not at all, over all spaces;
-//! - after a crash the state is the result of a prefix of the written batches, at least up to the
-//!   last [`Engine::flush`]; never a part of a batch, never one space ahead of another;
-//! - reads see every batch written before them; a scan sees one moment.
+//! Invariants of every engine, checked by the conformance suite:
+//! - a [`WriteBatch`] becomes visible atomically, across all spaces;
+//! - after a crash the state reflects a prefix of the written batches, at least up to the last
+//!   [`Engine::flush`]. A batch is never partly applied, and no space is ahead of another;
+//! - a read sees every batch written before it, and a scan sees a single point in time.
 //!
-//! An engine knows bytes only: no revisions, no messages, no log.
+//!
+//! An engine handles only bytes. It knows nothing about revisions, protobuf messages or the log.
 
 mod batch;
 mod checkpoint;
@@ -32,24 +33,25 @@ pub use mirror::MirrorEngine;
 
 use crate::error::StorageError;
 
-/// A part of a long read, which an engine may do on a thread of its own.
+/// A part of a large read, which an engine may run on a separate thread.
 pub type ReadJob<'a> = Box<dyn FnOnce() + Send + 'a>;
 
-/// A separate ordered key space of an engine. Its number is part of the disk format: never reused.
+/// A separate ordered key space within an engine. Its number is part of the disk format and must
+/// never be reused.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 #[repr(u8)]
 pub enum Space {
-    /// Applied position, membership, digest, revisions: a handful of small rows.
+    /// A few small metadata rows: the applied position, membership, digest and revisions.
     Meta = 0,
     /// The history of keys.
     KeyValues = 1,
-    /// Leases.
+    /// Lease records.
     Leases = 2,
     /// Member attributes.
     Members = 3,
-    /// Alarms.
+    /// Active alarms.
     Alarms = 4,
-    /// Users, roles and the auth switch.
+    /// Users, roles and authentication settings.
     Auth = 5,
 }
 
@@ -58,7 +60,7 @@ impl Space {
     pub const ALL: [Space; 6] =
         [Space::Meta, Space::KeyValues, Space::Leases, Space::Members, Space::Alarms, Space::Auth];
 
-    /// The space's name on disk.
+    /// Returns the name of the space on disk.
     pub const fn name(self) -> &'static str {
         match self {
             Space::Meta => "meta",
@@ -70,25 +72,25 @@ impl Space {
         }
     }
 
-    /// The space's number: its place in [`Space::ALL`].
+    /// Returns the number of the space, which is its index in [`Space::ALL`].
     pub const fn number(self) -> usize {
         self as usize
     }
 }
 
-/// What a scan calls with each key and value, until it breaks.
+/// The callback that a scan calls with each key and value, until the callback returns `Break`.
 pub type Visitor<'a> = &'a mut dyn FnMut(&[u8], &[u8]) -> ControlFlow<()>;
 
 /// The direction of a scan.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Direction {
-    /// From the smallest key up.
+    /// From the smallest key to the largest.
     Ascending,
-    /// From the largest key down.
+    /// From the largest key to the smallest.
     Descending,
 }
 
-/// The rows of an engine as they were at one moment. Later writes do not change them.
+/// A point-in-time view of an engine's rows, which later writes do not affect.
 pub trait EngineSnapshot {
     /// Visits the rows of a space with `key < to` in ascending order, until the visitor breaks.
     fn scan(&self, space: Space, to: &[u8], visit: Visitor<'_>) -> Result<(), StorageError>;
@@ -101,20 +103,21 @@ pub trait Engine: Send + Sync {
     /// Applies a batch atomically. *Durability*: none until [`Engine::flush`]; visible on return.
     fn write(&self, batch: WriteBatch) -> Result<(), StorageError>;
 
-    /// The value of a key.
+    /// Returns the value of a key.
     fn get(&self, space: Space, key: &[u8]) -> Result<Option<Bytes>, StorageError>;
 
-    /// The values of many keys, in the order of `keys`; not necessarily of one moment.
+    /// Returns the values of several keys, in the order of `keys`. The values are not necessarily
+    /// from the same point in time.
     fn multi_get(&self, space: Space, keys: &[&[u8]]) -> Result<Vec<Option<Bytes>>, StorageError>;
 
     /// Runs read jobs in parallel, each at most once, and waits for them. The caller does the
     /// remaining work: an engine without threads runs no job.
     fn read_at_once(&self, _readings: Vec<ReadJob<'_>>) {}
 
-    /// Visits the rows with `from <= key < to` (`None`: no upper end) at one moment, until the
-    /// visitor breaks.
+    /// Visits the rows with `from <= key < to` as of a single point in time, until the visitor
+    /// breaks. A `to` of `None` means no upper bound.
     ///
-    /// The visitor may read from the engine and write to it; it does not see those writes.
+    /// The visitor may read from and write to the engine, but the scan does not see those writes.
     fn scan(
         &self,
         space: Space,
@@ -124,32 +127,33 @@ pub trait Engine: Send + Sync {
         visit: Visitor<'_>,
     ) -> Result<(), StorageError>;
 
-    /// Returns the current rows, for several scans that must all see the same ones. The engine
-    /// keeps those rows on disk until the snapshot is dropped.
+    /// Returns a snapshot for several scans that must all see the same rows. The engine keeps those
+    /// rows on disk until the snapshot is dropped.
     fn snapshot(&self) -> Box<dyn EngineSnapshot + '_>;
 
     /// Makes every batch written before the call durable, all spaces together. *Durability*: on
     /// return.
     fn flush(&self) -> Result<(), StorageError>;
 
-    /// Returns the number of finished flushes while another one is running. A number that stays
-    /// the same for long means that the disk hangs.
+    /// Returns the number of completed flushes if a flush is running, and `None` otherwise. A
+    /// number that does not change for a long time means that the disk is stalled.
     fn flush_in_progress(&self) -> Option<u64> {
         None
     }
 
-    /// The value of a key as a crash at this moment would leave it.
+    /// Returns the value that a key would have after a crash at this moment.
     fn persisted(&self, space: Space, key: &[u8]) -> Result<Option<Bytes>, StorageError>;
 
-    /// Writes a consistent copy of everything to `dir`, which must not exist but whose parent must.
-    /// `Memory` ignores `dir`. The copy holds at least the batches written before the call, and
-    /// flushes them.
+    /// Writes a consistent copy of the engine to `dir`. The directory must not exist, but its
+    /// parent must. `Memory` ignores `dir`. The copy includes at least the batches written before
+    /// the call, which are also flushed.
     ///
-    /// *Shape*: the directory belongs to the returned checkpoint and is removed when that is
-    /// dropped; one that a crash left behind is the caller's to remove.
+    /// *Shape*: the returned checkpoint owns the directory and removes it on drop. The caller must
+    /// remove a directory left behind by a crash.
     fn checkpoint(&self, dir: &Path) -> Result<Box<dyn Checkpoint>, StorageError>;
 
-    /// Gives the room of deleted and overwritten rows back to the file system (Defragment). Slow.
+    /// Returns the disk space of deleted and overwritten rows to the file system (Defragment). This
+    /// is slow.
     fn reclaim(&self) -> Result<(), StorageError>;
 
     /// Returns the bytes of all files and of unflushed writes. The call is cheap, and the result
@@ -157,15 +161,16 @@ pub trait Engine: Send + Sync {
     fn file_bytes(&self) -> u64;
 }
 
-/// A member's generations of engines: one is current, a received checkpoint replaces it as a whole.
+/// A member's engine generations. One generation is current, and a received checkpoint replaces it
+/// entirely.
 pub trait Engines: Send + Sync {
-    /// Opens the current generation, or creates the first, empty one. Removes leftovers of
-    /// broken-off installs.
+    /// Opens the current generation, or creates an empty first generation. Removes leftovers of
+    /// interrupted installs.
     ///
-    /// *Errors*: also when the current generation is already open.
+    /// *Errors*: storage errors, or the current generation is already open.
     fn open_current(&self) -> Result<Arc<dyn Engine>, StorageError>;
 
-    /// Starts to receive a checkpoint as the next generation. A sink dropped unfinished leaves
-    /// nothing.
+    /// Starts receiving a checkpoint as the next generation. Dropping an unfinished sink leaves
+    /// nothing behind.
     fn receive(&self) -> Result<Box<dyn CheckpointSink>, StorageError>;
 }

@@ -1,11 +1,11 @@
-//! How a member writes its own state for itself alone: bincode in an envelope.
+//! The encoding of a member's private state records: bincode in a checksummed envelope.
 //!
 //! ```text
 //! format: u8 = 1 | CRC-32C of the rest: u32 LE | bincode (standard configuration)
 //! ```
 //!
-//! Invariant: what is read is either exactly what was written, or damage. The only module that
-//! names bincode.
+//! Invariant: decoding returns exactly the record that was written, or reports corruption. This is
+//! the only module that uses bincode.
 
 use bytes::Bytes;
 use serde::Serialize;
@@ -21,7 +21,7 @@ fn configuration() -> impl bincode::config::Config {
     bincode::config::standard().with_limit::<RECORD_BYTES_MAX>()
 }
 
-/// The stored form of a record.
+/// Encodes a record for storage.
 pub(crate) fn encode<T: Serialize>(record: &T) -> Bytes {
     let mut out = vec![0; ENVELOPE_BYTES];
     bincode::serde::encode_into_std_write(record, &mut out, configuration())
@@ -32,7 +32,7 @@ pub(crate) fn encode<T: Serialize>(record: &T) -> Bytes {
     out.into()
 }
 
-/// Reads a record back. `what` names it in the error.
+/// Decodes a stored record. `what` names the record in error messages.
 pub(crate) fn decode<T: DeserializeOwned>(what: &str, bytes: &[u8]) -> Result<T, StorageError> {
     let damaged = |why: String| StorageError::Damaged(format!("{what}: {why}"));
     let Some((envelope, body)) = bytes.split_at_checked(ENVELOPE_BYTES) else {

@@ -1,9 +1,9 @@
-//! Stored key-values: `mvccpb.KeyValue` as bytes, written once at apply and read in place ever
-//! after.
+//! Stored key-values: encoded `mvccpb.KeyValue` messages, which are written once on apply and
+//! afterwards read without copying.
 //!
-//! Invariant: the bytes are the canonical encoding, equal to etcd's, because they are stored, sent
-//! in answers and events, and hashed by `HashKV`. Bytes that do not decode are damage, since only
-//! this room writes them.
+//! Invariant: the bytes are the canonical encoding and equal etcd's, because they are stored, sent
+//! in responses and events, and hashed by `HashKV`. Only this crate writes them, so bytes that do
+//! not decode indicate corruption.
 
 use bytes::Bytes;
 pub(crate) use proto::spliced::KeyValueView;
@@ -16,7 +16,8 @@ pub(crate) fn read(row: &[u8]) -> Result<KeyValueView<'_>, StorageError> {
         .map_err(|error| StorageError::Damaged(format!("a stored KeyValue: {error}")))
 }
 
-/// The key as a part of its encoded `KeyValue`, where it comes first: no copy.
+/// Returns the key as a slice of its encoded `KeyValue`, without copying. The key is the first
+/// field.
 pub(crate) fn key_of(row: &Bytes, key: &[u8]) -> Bytes {
     if key.is_empty() {
         return Bytes::new();
@@ -27,7 +28,8 @@ pub(crate) fn key_of(row: &Bytes, key: &[u8]) -> Bytes {
     shared
 }
 
-/// The `KeyValue` of a delete event: the key and the revision that deleted it.
+/// Encodes the `KeyValue` of a delete event, which has only the key and the revision of the
+/// deletion.
 pub(crate) fn deleted(key: &[u8], revision: i64) -> Bytes {
     KeyValueView { key, mod_revision: revision, ..KeyValueView::default() }.encode().0
 }

@@ -1,20 +1,22 @@
-//! Where rows live: the keys of the `KeyValues`, `Leases`, `Members`, `Alarms` and `Auth` spaces.
+//! The row names (engine keys) in the `KeyValues`, `Leases`, `Members`, `Alarms` and `Auth` spaces.
 //!
-//! Compat: the name of a change is etcd's, byte for byte, because `HashKV` covers it:
+//! Compat: the row name of a change is byte for byte the same as in etcd, because `HashKV` covers
+//! it:
 //!
 //! ```text
 //! put        main: i64 BE | '_' | sub: i64 BE           17 bytes
 //! tombstone  main: i64 BE | '_' | sub: i64 BE | 't'     18 bytes
 //! ```
 //!
-//! Names sort as changes happened. This module must not know what rows hold.
+//! Names sort in the order in which the changes happened. This module must not know the contents of
+//! rows.
 
 use crate::error::StorageError;
 use crate::types::{LeaseId, MemberId, RowRevision};
 
-/// *Units*: bytes of a put's name.
+/// The length of a put's row name. *Units*: bytes.
 pub(crate) const PUT_NAME_BYTES: usize = 17;
-/// *Units*: bytes of a tombstone's name.
+/// The length of a tombstone's row name. *Units*: bytes.
 pub(crate) const TOMBSTONE_NAME_BYTES: usize = 18;
 
 const SEPARATOR: u8 = b'_';
@@ -22,7 +24,7 @@ const TOMBSTONE_MARK: u8 = b't';
 const USER_MARK: u8 = b'u';
 const ROLE_MARK: u8 = b'r';
 
-/// The name of a put.
+/// Returns the row name of a put.
 pub(crate) fn put_name(at: RowRevision) -> [u8; PUT_NAME_BYTES] {
     let mut name = [SEPARATOR; PUT_NAME_BYTES];
     name[..8].copy_from_slice(&at.main.0.to_be_bytes());
@@ -30,19 +32,19 @@ pub(crate) fn put_name(at: RowRevision) -> [u8; PUT_NAME_BYTES] {
     name
 }
 
-/// The name of a tombstone.
+/// Returns the row name of a tombstone.
 pub(crate) fn tombstone_name(at: RowRevision) -> [u8; TOMBSTONE_NAME_BYTES] {
     let mut name = [TOMBSTONE_MARK; TOMBSTONE_NAME_BYTES];
     name[..PUT_NAME_BYTES].copy_from_slice(&put_name(at));
     name
 }
 
-/// The smallest name at or above the main revision: where a scan of revisions starts or ends.
+/// Returns the smallest row name of a main revision, for use as a bound when scanning revisions.
 pub(crate) fn first_name(main: i64) -> [u8; PUT_NAME_BYTES] {
     put_name(RowRevision::new(main, 0))
 }
 
-/// Reads a name back: which change, and whether it is a tombstone.
+/// Parses a row name into its revision and whether it is a tombstone.
 pub(crate) fn read_name(name: &[u8]) -> Result<(RowRevision, bool), StorageError> {
     let damaged = || StorageError::Damaged(format!("a change is called {name:02x?}"));
     let tombstone = match name {
@@ -57,28 +59,28 @@ pub(crate) fn read_name(name: &[u8]) -> Result<(RowRevision, bool), StorageError
     Ok((RowRevision::new(number(0), sub.ok_or_else(damaged)?), tombstone))
 }
 
-/// A lease's row.
+/// Returns the row name of a lease.
 pub(crate) fn lease_name(id: LeaseId) -> [u8; 8] {
     id.0.to_be_bytes()
 }
 
-/// Reads a lease's row name back.
+/// Parses the row name of a lease.
 pub(crate) fn read_lease_name(name: &[u8]) -> Result<LeaseId, StorageError> {
     let bytes = name.try_into().map_err(|_| damaged_name("lease", name))?;
     Ok(LeaseId(i64::from_be_bytes(bytes)))
 }
 
-/// A member's row.
+/// Returns the row name of a member.
 pub(crate) fn member_name(id: MemberId) -> [u8; 8] {
     id.0.to_be_bytes()
 }
 
-/// A user's row.
+/// Returns the row name of a user.
 pub(crate) fn user_name(name: &[u8]) -> Vec<u8> {
     marked(USER_MARK, name)
 }
 
-/// A role's row.
+/// Returns the row name of a role.
 pub(crate) fn role_name(name: &[u8]) -> Vec<u8> {
     marked(ROLE_MARK, name)
 }
@@ -90,7 +92,7 @@ fn marked(mark: u8, name: &[u8]) -> Vec<u8> {
     row
 }
 
-/// What a row of the `Auth` space is about, and its name.
+/// Parses a row name of the `Auth` space into its kind (user or role) and the user or role name.
 pub(crate) fn read_auth_name(row: &[u8]) -> Result<(AuthRow, &str), StorageError> {
     let damaged = || damaged_name("user or role", row);
     let (mark, name) = row.split_first().ok_or_else(damaged)?;
@@ -109,7 +111,7 @@ pub(crate) enum AuthRow {
     Role,
 }
 
-/// An alarm's row: member, then the alarm's number.
+/// Returns the row name of an alarm: the member ID followed by the alarm type.
 pub(crate) fn alarm_name(member: MemberId, alarm: i32) -> [u8; 12] {
     let mut name = [0; 12];
     name[..8].copy_from_slice(&member.0.to_be_bytes());
@@ -117,7 +119,7 @@ pub(crate) fn alarm_name(member: MemberId, alarm: i32) -> [u8; 12] {
     name
 }
 
-/// Reads an alarm's row name back.
+/// Parses the row name of an alarm.
 pub(crate) fn read_alarm_name(name: &[u8]) -> Result<(MemberId, i32), StorageError> {
     let bytes: [u8; 12] = name.try_into().map_err(|_| damaged_name("alarm", name))?;
     let (member, alarm) = bytes.split_at(8);

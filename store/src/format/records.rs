@@ -1,83 +1,90 @@
-//! The rows of the `Meta` and `Leases` spaces: what a member keeps about its state beside the keys.
+//! The records in the `Meta` and `Leases` spaces: the state that a member stores in addition to its
+//! keys.
 //!
-//! Invariant: the state row is in the same engine batch as the entry it speaks of. Each type is a
-//! disk format, byte-golden tested; a change of one needs a new type and a way to read the old.
+//! Invariant: the state row is written in the same engine batch as the entry that it describes.
+//! Each type is a disk format with a golden test. Changing one requires a new type and a way to
+//! read the old format.
 
 use serde::{Deserialize, Serialize};
 
 use crate::types::LogId;
 
-/// The row of [`StateRecord`].
+/// The name of the row that holds the [`StateRecord`].
 pub(crate) const STATE_NAME: &[u8] = b"state";
-/// The row of [`MembershipRecord`].
+/// The name of the row that holds the [`MembershipRecord`].
 pub(crate) const MEMBERSHIP_NAME: &[u8] = b"membership";
-/// The row of the version that operators go back to, as text; there only while they do.
+/// The name of the row that holds the downgrade target version as text. The row exists only during
+/// a downgrade.
 pub(crate) const DOWNGRADE_NAME: &[u8] = b"downgrade";
-/// The row of [`RemovedRecord`]; there only once a member was removed.
+/// The name of the row that holds the [`RemovedRecord`]. The row exists only once a member has been
+/// removed.
 pub(crate) const REMOVED_NAME: &[u8] = b"removed";
-/// The row of [`CompactionRecord`].
+/// The name of the row that holds the [`CompactionRecord`].
 pub(crate) const COMPACTION_NAME: &[u8] = b"compaction";
 
-/// Where the state machine stands. Written with every entry.
+/// The applied position and revisions of the state machine. It is written with every entry.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct StateRecord {
     /// Term of the last applied entry.
     pub(crate) term: u64,
-    /// Index of the last applied entry; 0: none yet.
+    /// Index of the last applied entry, or 0 if there is none.
     pub(crate) index: u64,
-    /// Rolling digest after that entry.
+    /// The rolling state digest after the last applied entry.
     pub(crate) digest: u64,
-    /// The current main revision. Stored, never derived from rows: a compaction may remove the
-    /// newest (etcd #17780).
+    /// The current main revision. It is stored rather than derived from the rows, because a
+    /// compaction may remove the newest row (etcd #17780).
     pub(crate) revision: i64,
-    /// The revision the history is compacted at; -1: never.
+    /// The compacted revision, or -1 if the store was never compacted.
     pub(crate) compacted: i64,
-    /// The state machine the cluster has agreed on.
+    /// The state machine version that the cluster has agreed on.
     pub(crate) state_machine_version: u32,
-    /// Whether commands must carry the current auth revision.
+    /// Whether authentication is enabled, in which case commands must carry the current auth
+    /// revision.
     pub(crate) auth_enabled: bool,
-    /// The revision of users and roles.
+    /// The auth revision, which counts changes to users and roles.
     pub(crate) auth_revision: u64,
 }
 
 impl StateRecord {
-    /// The last applied entry.
+    /// Returns the ID of the last applied entry, if any.
     pub(crate) fn applied(&self) -> Option<LogId> {
         (self.index > 0).then_some(LogId { term: self.term, index: self.index })
     }
 }
 
-/// The last applied membership, opaque to this room.
+/// The last applied membership, which is opaque to this crate.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct MembershipRecord {
-    /// Term of the entry that brought it.
+    /// Term of the membership entry.
     pub(crate) term: u64,
-    /// Index of that entry.
+    /// Index of the membership entry.
     pub(crate) index: u64,
-    /// The bytes as the raft room gave them.
+    /// The membership as encoded by the raft crate.
     pub(crate) bytes: Vec<u8>,
 }
 
-/// Removed members.
+/// The members that have been removed from the cluster.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct RemovedRecord {
-    /// By rising id.
+    /// The member IDs, sorted.
     pub(crate) member_ids: Vec<u64>,
 }
 
-/// How far the physical compaction has come.
+/// The progress of physical compaction.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct CompactionRecord {
-    /// No row remains that a compaction at this revision removes; -1: none was ever finished.
+    /// The revision of the last finished physical compaction, or -1 if none has finished.
     pub(crate) finished: i64,
 }
 
-/// A lease. Its keys are not stored: they are found in the key-values at open.
+/// The stored form of a lease. Its keys are not stored here; they are recovered from the key-values
+/// when the store opens.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct LeaseRecord {
-    /// What was granted, in seconds.
+    /// The granted TTL, in seconds.
     pub(crate) granted_ttl_s: i64,
-    /// What the last checkpoint left, in seconds; 0: no checkpoint, the full time.
+    /// The remaining TTL at the last checkpoint, in seconds. 0 means that there is no checkpoint
+    /// and the full TTL applies.
     pub(crate) remaining_ttl_s: i64,
 }
 
@@ -86,7 +93,7 @@ mod tests {
     use super::*;
     use crate::format::codec;
 
-    /// The body after the envelope, whose checksum the codec's own tests cover.
+    /// Returns the encoded record without its envelope, which the codec's own tests cover.
     fn body<T: Serialize>(record: &T) -> Vec<u8> {
         codec::encode(record)[5..].to_vec()
     }

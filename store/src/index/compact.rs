@@ -1,8 +1,8 @@
-//! One bounded step of a compaction through the tree.
+//! Runs one bounded step of a compaction over the index tree.
 //!
-//! Subtrees without a superseded row are skipped unread; a leaf is copied only when it loses a
-//! row. A step may end in the middle of a key's rows: the oldest go first, so that what is left is
-//! a history.
+//! Subtrees without superseded rows are skipped without being read, and a leaf is copied only if it
+//! loses a row. A step may stop in the middle of a key's rows. The oldest rows are dropped first,
+//! so the remaining rows still form a valid history.
 
 use std::sync::Arc;
 
@@ -13,15 +13,16 @@ use crate::types::Revision;
 /// The remaining budget of a step, and the rows that it dropped.
 pub(super) struct CompactionBudget {
     pub(super) at: Revision,
-    /// Rows to drop and leaves to look at, until the step ends.
+    /// The remaining budget. Each dropped row, and each leaf inspected without a change, costs one
+    /// unit.
     pub(super) budget: usize,
     pub(super) dropped: Vec<DroppedRow>,
-    /// The key to go on from, once the budget is used up.
+    /// The key at which the next step resumes, set once the budget is used up.
     pub(super) next: Option<Vec<u8>>,
 }
 
 impl Child {
-    /// Compacts the subtree from the key `from` on.
+    /// Compacts the subtree, starting at the key `from`.
     pub(super) fn compact(&mut self, from: Option<&[u8]>, step: &mut CompactionBudget) {
         if self.counts.is_compact() {
             return;
@@ -30,7 +31,8 @@ impl Child {
             IndexNode::Leaf(leaf) => {
                 let first = from.map_or(0, |from| leaf.keys.below(from));
                 if step.budget == 0 {
-                    // Pending work is left to the next step; a leaf read to its end has none.
+                    // Leave the remaining keys to the next step. There are none if `from` is past
+                    // the end of this leaf.
                     step.next = (first < leaf.keys.len()).then(|| leaf.keys.key(first));
                     return;
                 }
@@ -50,7 +52,8 @@ impl Child {
         }
     }
 
-    /// Takes levels away that a compaction left without use.
+    /// Reduces the height of the tree by removing root levels that a compaction left empty or with
+    /// a single child.
     pub(super) fn lower(&mut self) {
         if self.counts.present == 0 {
             *self = Child::empty();

@@ -1,16 +1,19 @@
-//! The rows of one key: one row inline, which is what most keys have, or many in shared pieces.
+//! The revision history of one key. Most keys have a single row, which is stored inline; longer
+//! histories are stored in shared pieces.
 //!
-//! Invariants: rows rise strictly; there is at least one; a tombstone is never followed by another.
+//! Invariants: a history has at least one row, revisions strictly increase, and a tombstone never
+//! follows another tombstone.
 
 use std::sync::Arc;
 
 use super::{HistoryRow, KeyState};
 use crate::types::{Revision, RowRevision};
 
-/// Rows in a sealed piece: what a write to a shared history copies at most.
+/// The number of rows in a sealed piece, which is also the most rows that a write to a shared
+/// history copies.
 const PIECE_ROWS: usize = 64;
 
-/// One change. A tombstone's `created` and `version` are 0.
+/// One change to a key. For a tombstone, `created` and `version` are 0.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct IndexRow {
     main: i64,
@@ -20,7 +23,8 @@ pub(super) struct IndexRow {
     tombstone: bool,
 }
 
-// The flag's spare values distinguish one row from many, so an entry is no larger than a row.
+// The enum discriminant fits into the unused values of the `tombstone` flag, so a `History` is no
+// larger than a row.
 const _: () = assert!(size_of::<IndexRow>() == 32 && size_of::<History>() == 32);
 
 impl IndexRow {
@@ -48,7 +52,7 @@ impl IndexRow {
         self.tombstone
     }
 
-    /// The state after the change; `None` for a tombstone.
+    /// Returns the key's state after this change, or `None` for a tombstone.
     pub(super) fn state(&self) -> Option<KeyState> {
         (!self.tombstone).then(|| KeyState {
             created: Revision(self.created),
@@ -62,16 +66,16 @@ impl IndexRow {
     }
 }
 
-/// See the module's page.
+/// The rows of one key, oldest first.
 #[derive(Clone, Debug)]
 pub(super) enum History {
     One(IndexRow),
     Many(Arc<IndexRows>),
 }
 
-/// Sealed pieces, then the piece that grows, which is never empty. All sealed ones but the first
-/// are full: a compaction takes from the front. Their list is shared too, or each write to a long
-/// history would copy it.
+/// A history of several rows: immutable sealed pieces, followed by a growing piece that is never
+/// empty. Every sealed piece except the first is full, because compaction removes rows from the
+/// front. The list of pieces is shared too; otherwise each write to a long history would copy it.
 #[derive(Clone, Debug)]
 pub(super) struct IndexRows {
     sealed: Arc<Vec<Arc<[IndexRow]>>>,
@@ -79,7 +83,7 @@ pub(super) struct IndexRows {
 }
 
 impl IndexRows {
-    /// The rows of the first `pieces` sealed pieces.
+    /// Returns the number of rows in the first `pieces` sealed pieces.
     fn sealed_rows(&self, pieces: usize) -> usize {
         let first = self.sealed.first().map_or(0, |piece| piece.len());
         if pieces == 0 { 0 } else { first + (pieces - 1) * PIECE_ROWS }
@@ -105,7 +109,7 @@ impl History {
         }
     }
 
-    /// The number of rows at or below a revision.
+    /// Returns the number of rows at or below a revision.
     fn count_at(&self, at: Revision) -> usize {
         let at_or_below = |row: &IndexRow| row.main() <= at;
         match self {
@@ -134,7 +138,7 @@ impl History {
         }
     }
 
-    /// The newest row at or below a revision.
+    /// Returns the newest row at or below a revision.
     pub(super) fn newest_at(&self, at: Revision) -> Option<&IndexRow> {
         let newest = self.newest();
         if newest.main() <= at {
@@ -143,7 +147,7 @@ impl History {
         self.count_at(at).checked_sub(1).map(|place| self.row(place))
     }
 
-    /// All rows, oldest first.
+    /// Returns all rows, oldest first.
     pub(super) fn rows(&self) -> impl Iterator<Item = &IndexRow> {
         let (sealed, growing) = match self {
             History::One(row) => (&[][..], std::slice::from_ref(row)),
@@ -152,7 +156,7 @@ impl History {
         sealed.iter().flat_map(|piece| piece.iter()).chain(growing)
     }
 
-    /// Adds a row above all others.
+    /// Appends a row, which must be newer than all existing rows.
     pub(super) fn push(&mut self, row: IndexRow) {
         let newest = *self.newest();
         assert!(newest.at() < row.at(), "row {} of a key follows {}", row.at(), newest.at());
@@ -171,8 +175,8 @@ impl History {
         }
     }
 
-    /// How many of the oldest rows a compaction takes away: the superseded ones, and a tombstone
-    /// below it.
+    /// Returns how many of the oldest rows a compaction at `at` removes: the superseded rows, plus
+    /// a tombstone below `at`.
     pub(super) fn dropped_by(&self, at: Revision) -> usize {
         let Some(place) = self.count_at(at).checked_sub(1) else { return 0 };
         let kept = self.row(place);
@@ -180,7 +184,7 @@ impl History {
         place + usize::from(kept.is_tombstone() && kept.main() < at)
     }
 
-    /// Takes the `count` oldest rows away, fewer than there are.
+    /// Removes the `count` oldest rows. At least one row must remain.
     pub(super) fn drop_oldest(&mut self, count: usize) {
         assert!(count < self.len(), "dropping {count} of {} rows leaves no row", self.len());
         if self.len() - count == 1 {
@@ -200,7 +204,7 @@ impl History {
         }
     }
 
-    /// *Units*: bytes on the heap. Pieces shared with a snapshot count in full.
+    /// Returns the heap usage. Pieces shared with a snapshot count in full. *Units*: bytes.
     pub(super) fn heap_bytes(&self) -> usize {
         let History::Many(rows) = self else { return 0 };
         let pieces: usize = rows.sealed.iter().map(|piece| 32 + size_of_val(&**piece)).sum();

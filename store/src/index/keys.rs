@@ -1,15 +1,16 @@
-//! Sorted keys packed into one piece of memory, without the prefix that all of them share.
+//! Sorted keys packed into one buffer, with their common prefix stored only once.
 //!
-//! Invariants: keys rise strictly; `bytes` is the shared prefix followed by the suffixes in order;
-//! `ends[i]` is where suffix `i` ends. The prefix may be shorter than it could be, never longer.
+//! Invariants: keys strictly increase. `bytes` is the shared prefix followed by the suffixes in
+//! order, and `ends[i]` is the offset where suffix `i` ends. The stored prefix may be shorter than
+//! the longest common prefix, but never longer.
 //!
-//! One allocation instead of one per key, and a copy is a `memcpy`: that is what copy-on-write
-//! nodes need.
+//! This takes one allocation instead of one per key, and a copy is a `memcpy`, which suits
+//! copy-on-write nodes.
 
 use std::cmp::Ordering;
 use std::ops::Range;
 
-/// See the module's page.
+/// A sorted, prefix-compressed list of keys.
 #[derive(Clone, Debug, Default)]
 pub(super) struct PackedKeys {
     bytes: Vec<u8>,
@@ -34,7 +35,7 @@ impl PackedKeys {
         &self.bytes[self.start(at)..self.ends[at] as usize]
     }
 
-    /// Puts the key into a buffer, in place of what is there.
+    /// Replaces the contents of `buffer` with the key at position `at`.
     pub(super) fn read(&self, at: usize, buffer: &mut Vec<u8>) {
         buffer.clear();
         buffer.extend_from_slice(self.prefix());
@@ -47,10 +48,11 @@ impl PackedKeys {
         key
     }
 
-    /// The place of a key, or the place where it would be.
+    /// Returns the position of `key`, or `Err` with the position where it would be inserted.
     pub(super) fn search(&self, key: &[u8]) -> Result<usize, usize> {
         let Some(suffix) = key.strip_prefix(self.prefix()) else {
-            // All keys begin with the prefix: they are together below or above this one.
+            // All stored keys start with the prefix and `key` does not, so `key` sorts before or
+            // after all of them.
             return Err(if key < self.prefix() { 0 } else { self.len() });
         };
         let (mut low, mut high) = (0, self.len());
@@ -65,20 +67,21 @@ impl PackedKeys {
         Err(low)
     }
 
-    /// The number of keys below `key`.
+    /// Returns the number of keys less than `key`.
     pub(super) fn below(&self, key: &[u8]) -> usize {
         self.search(key).unwrap_or_else(|place| place)
     }
 
-    /// The number of keys at or below `key`.
+    /// Returns the number of keys less than or equal to `key`.
     pub(super) fn at_or_below(&self, key: &[u8]) -> usize {
         self.search(key).map_or_else(|place| place, |place| place + 1)
     }
 
-    /// Adds a key at its place, as [`PackedKeys::search`] returned it.
+    /// Inserts a key at the position that [`PackedKeys::search`] returned.
     pub(super) fn insert(&mut self, at: usize, key: &[u8]) {
         if self.ends.is_empty() {
-            // Alone, a key is all suffix: a prefix of its own would be undone by the next key.
+            // The first key is stored entirely as a suffix, because the next key would shorten any
+            // prefix again.
             self.bytes.clear();
             self.prefix = 0;
         }
@@ -109,27 +112,29 @@ impl PackedKeys {
         }
     }
 
-    /// A tight copy of some of the keys, with the longest prefix they share.
+    /// Returns a compact copy of a range of the keys, using their longest common prefix.
     pub(super) fn part(&self, places: Range<usize>) -> Self {
         let shared = match places.len() {
             0 | 1 => 0,
             _ => {
                 let (first, last) = (self.suffix(places.start), self.suffix(places.end - 1));
-                // Sorted: what the first and the last share, all share.
+                // The keys are sorted, so a prefix shared by the first and last key is shared by
+                // all.
                 self.prefix().len() + common_prefix(first, last)
             }
         };
         self.rebuilt(places, shared)
     }
 
-    /// Adds the keys of `above`, all of which are larger.
+    /// Appends the keys of `above`, which must all be greater than the existing keys.
     pub(super) fn append(&mut self, above: &PackedKeys) {
         for place in 0..above.len() {
             self.insert(self.len(), &above.key(place));
         }
     }
 
-    /// A copy whose prefix is the first `prefix` bytes of each key.
+    /// Returns a copy of the keys in `places` that uses their first `prefix` bytes as the shared
+    /// prefix.
     fn rebuilt(&self, places: Range<usize>, prefix: usize) -> Self {
         if places.is_empty() {
             return Self::default();
@@ -152,14 +157,14 @@ impl PackedKeys {
         Self { bytes, ends, prefix: offset(prefix) }
     }
 
-    /// *Units*: bytes on the heap.
+    /// Returns the heap usage. *Units*: bytes.
     pub(super) fn heap_bytes(&self) -> usize {
         self.bytes.capacity() + self.ends.capacity() * size_of::<u32>()
     }
 }
 
-/// Makes room as an eighth of what is there: doubling would leave a quarter of the index's memory
-/// unused.
+/// Reserves space for `more` items, growing by an eighth at a time. Doubling would leave a quarter
+/// of the index's memory unused.
 pub(super) fn grow<T>(vec: &mut Vec<T>, more: usize) {
     if vec.capacity() - vec.len() < more {
         vec.reserve_exact(more.max(vec.len() / 8).max(2));

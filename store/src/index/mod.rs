@@ -1,11 +1,15 @@
-//! The key index: which changes each key has seen, ordered by key, counted, and cheap to publish.
+//! The key index: the revision history of each key, ordered by key. It supports fast counting and
+//! is cheap to clone for readers.
 //!
 //! Invariants:
-//! - rows of a key rise strictly; a tombstone follows a put (or stands alone after a compaction);
-//! - `live` counts the keys whose newest row is a put, `present` those with any row at all;
-//! - a clone of the index never changes, whatever is written to the original afterwards.
+//! - the revisions of a key's rows strictly increase, and a tombstone follows a put (or stands
+//!   alone after a compaction);
+//! - `live` counts the keys whose newest row is a put, and `present` counts the keys with any row;
+//! - a clone of the index is unaffected by later writes to the original.
 //!
-//! It must not know values, leases or engines: it names rows, others fetch them.
+//!
+//! The index must not know values, leases or engines. It only identifies rows; other modules fetch
+//! them.
 
 mod compact;
 mod history;
@@ -24,67 +28,67 @@ pub use tree::KeyIndex;
 
 use crate::types::{Revision, RowRevision};
 
-/// The moment a read looks at.
+/// The point in history at which a read is evaluated.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum At {
     /// The newest state of the index.
     Latest,
-    /// The state after the transaction of this main revision. Meaningful from the compacted
-    /// revision on.
+    /// The state after the transaction with this main revision. Valid only at or above the
+    /// compacted revision.
     Revision(Revision),
 }
 
-/// What a key was at some moment: the numbers of its `KeyValue`.
+/// The state of a key at some revision: the revision and version fields of its `KeyValue`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct KeyState {
     /// The main revision of the put that created the key (after its last deletion).
     pub created: Revision,
-    /// The row of the last put: where the value is.
+    /// The revision of the last put, which identifies the row that holds the value.
     pub modified: RowRevision,
-    /// The number of puts since the creation, from 1.
+    /// The number of puts since the key was created, starting at 1.
     pub version: i64,
 }
 
 /// One change in a key's history.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct HistoryRow {
-    /// Where the change is.
+    /// The revision of the change.
     pub at: RowRevision,
-    /// The state after it; `None` for a tombstone.
+    /// The key's state after the change, or `None` for a tombstone.
     pub state: Option<KeyState>,
 }
 
-/// A row that a compaction took out of the index: the engine's row is to be deleted.
+/// A row that a compaction removed from the index and that must also be deleted from the engine.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct DroppedRow {
-    /// Where the row is.
+    /// The revision of the row.
     pub at: RowRevision,
-    /// Whether it is a tombstone.
+    /// Whether the row is a tombstone.
     pub tombstone: bool,
 }
 
-/// A compaction under way: where it stands between bounded steps.
+/// The progress of a compaction that runs in bounded steps.
 ///
-/// Keys written meanwhile are no trouble: only rows at or below `at` are looked at.
+/// Writes between steps are safe, because only rows at or below `at` are considered.
 #[derive(Clone, Debug)]
 pub struct Compaction {
     at: Revision,
-    /// The first key not yet looked at; `None` when the compaction is done.
+    /// The first key that has not been visited yet, or `None` when the compaction is done.
     next: Option<Vec<u8>>,
 }
 
 impl Compaction {
-    /// A compaction at `at` that has not begun.
+    /// Creates a compaction at revision `at` that has not started yet.
     pub fn new(at: Revision) -> Self {
         Self { at, next: Some(Vec::new()) }
     }
 
-    /// The revision compacted at.
+    /// Returns the compaction revision.
     pub fn at(&self) -> Revision {
         self.at
     }
 
-    /// Whether every key has been looked at.
+    /// Returns whether every key has been visited.
     pub fn is_done(&self) -> bool {
         self.next.is_none()
     }

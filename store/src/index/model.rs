@@ -1,6 +1,6 @@
-//! The index as a plain sorted map of plain lists: slow and evidently right.
+//! A reference implementation of the index as a sorted map of lists: slow, but obviously correct.
 //!
-//! The model that the real index is tested against.
+//! The B+-tree index is tested against this model.
 
 use std::collections::BTreeMap;
 use std::ops::{Bound, ControlFlow};
@@ -16,37 +16,39 @@ pub struct Model {
 }
 
 impl Model {
-    /// An empty index.
+    /// Creates an empty index.
     pub fn new() -> Self {
         Self::default()
     }
 
-    /// The number of keys whose newest row is a put.
+    /// Returns the number of keys whose newest row is a put.
     pub fn live(&self) -> u64 {
         self.count(&[], None, At::Latest)
     }
 
-    /// The number of keys that have any row: live ones and those deleted but not yet compacted.
+    /// Returns the number of keys with any row: live keys, and deleted keys that are not yet
+    /// compacted.
     pub fn present(&self) -> u64 {
         self.keys.len() as u64
     }
 
-    /// The key's state at a moment; `None` when it does not exist then.
+    /// Returns the key's state at `at`, or `None` if the key did not exist then.
     pub fn get(&self, key: &[u8], at: At) -> Option<KeyState> {
         state_at(self.keys.get(key)?, at)
     }
 
-    /// The key's rows that are still there, oldest first.
+    /// Returns the key's remaining rows, oldest first.
     pub fn history(&self, key: &[u8]) -> Vec<HistoryRow> {
         self.keys.get(key).cloned().unwrap_or_default()
     }
 
-    /// The row at or below `at` that etcd's HashKV keeps: the newest one, if it is not a tombstone.
+    /// Returns the row that etcd's HashKV keeps for the key: its newest row at or below `at`,
+    /// unless that is a tombstone.
     pub fn kept(&self, key: &[u8], at: Revision) -> Option<RowRevision> {
         self.get(key, At::Revision(at)).map(|state| state.modified)
     }
 
-    /// Adds a put, and answers the key's new state. `at` must be above all the key's rows.
+    /// Adds a put and returns the key's new state. `at` must be newer than all of the key's rows.
     pub fn put(&mut self, key: &[u8], at: RowRevision) -> KeyState {
         let rows = self.keys.entry(key.to_vec()).or_default();
         let state = match rows.last().and_then(|row| row.state) {
@@ -57,8 +59,8 @@ impl Model {
         state
     }
 
-    /// Adds a tombstone, and answers the state before it; `None`, and no change, when the key is
-    /// not live.
+    /// Adds a tombstone and returns the key's previous state. Returns `None` and changes nothing if
+    /// the key is not live.
     pub fn tombstone(&mut self, key: &[u8], at: RowRevision) -> Option<KeyState> {
         let rows = self.keys.get_mut(key)?;
         let before = rows.last().and_then(|row| row.state)?;
@@ -66,18 +68,18 @@ impl Model {
         Some(before)
     }
 
-    /// Adds a row read back from an engine, in the order of rows; `state` is `None` for a
-    /// tombstone.
+    /// Adds a row loaded from an engine. Rows must be added in revision order. `state` is `None`
+    /// for a tombstone.
     pub fn restore(&mut self, key: &[u8], row: HistoryRow) {
         self.keys.entry(key.to_vec()).or_default().push(row);
     }
 
-    /// The number of keys in `from <= key < to` that exist at a moment.
+    /// Returns the number of keys in `from <= key < to` that exist at `at`.
     pub fn count(&self, from: &[u8], to: Option<&[u8]>, at: At) -> u64 {
         self.range(from, to).filter(|(_, rows)| state_at(rows, at).is_some()).count() as u64
     }
 
-    /// Visits the keys in `from <= key < to` that exist at a moment, until the visitor breaks.
+    /// Visits the keys in `from <= key < to` that exist at `at`, until the visitor breaks.
     pub fn scan(
         &self,
         from: &[u8],
@@ -100,17 +102,18 @@ impl Model {
         }
     }
 
-    /// The `n`-th key (from 0) that is live in `from <= key < to`.
+    /// Returns the `n`-th live key in `from <= key < to`, counting from 0.
     pub fn nth(&self, from: &[u8], to: Option<&[u8]>, n: u64) -> Option<Vec<u8>> {
         let live = |rows: &[HistoryRow]| state_at(rows, At::Latest).is_some();
         let mut keys = self.range(from, to).filter(|(_, rows)| live(rows));
         keys.nth(usize::try_from(n).ok()?).map(|(key, _)| key.to_vec())
     }
 
-    /// Goes on with a compaction until about `rows_max` rows were dropped, or it is done.
+    /// Continues a compaction until about `rows_max` rows have been dropped or it is done.
     ///
-    /// Per key the newest row at or below the compaction's revision stays, and what is above it; a
-    /// tombstone at or below goes too, unless it is exactly at the revision.
+    /// Each key keeps its newest row at or below the compaction revision, and all later rows. If
+    /// that newest row is a tombstone, it is dropped too, unless it is exactly at the compaction
+    /// revision.
     pub fn compact(&mut self, compaction: &mut Compaction, rows_max: usize) -> Vec<DroppedRow> {
         let mut dropped = Vec::new();
         let Some(from) = compaction.next.take() else { return dropped };

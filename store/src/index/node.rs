@@ -1,11 +1,13 @@
-//! The tree's nodes: leaves of keys with their histories, branches of counted children.
+//! The nodes of the index tree. Leaves hold keys with their histories, and branches hold children
+//! with their counts.
 //!
 //! Invariants:
-//! - a child's counts are those of its subtree; `newest` is never below any row in it;
-//! - all keys of child `i + 1` are at or above separator `i`, those of child `i` below it;
-//! - all leaves are equally deep; a node above a leaf has at least one child, and no child is
-//!   empty;
-//! - nodes are shared by snapshots: every change goes through `Arc::make_mut`.
+//! - a child's counts describe its subtree, and `newest` is at least the revision of every row in
+//!   it;
+//! - the keys of child `i + 1` are at or above separator `i`, and the keys of child `i` are below
+//!   it;
+//! - all leaves are at the same depth, a branch has at least one child, and no child is empty;
+//! - nodes are shared with snapshots, so every change goes through `Arc::make_mut`.
 
 use std::sync::Arc;
 
@@ -13,22 +15,23 @@ use super::history::{History, IndexRow};
 use super::keys::{PackedKeys, grow};
 use crate::types::Revision;
 
-/// Keys in a leaf, and children of a branch, at most. A write to a shared path copies one leaf and
-/// the children's pointers of each level: wider branches cost more reference counting, narrower
-/// ones more levels. Small under test, so that a few hundred keys make a deep tree.
+/// The maximum number of keys in a leaf, and of children in a branch. A write to a shared path
+/// copies one leaf and the child pointers at each level, so wider branches cost more reference
+/// counting and narrower branches cost more levels. The limits are small in tests, so that a few
+/// hundred keys make a deep tree.
 pub(super) const LEAF_KEYS_MAX: usize = if cfg!(test) { 8 } else { 64 };
 pub(super) const BRANCH_CHILDREN_MAX: usize = if cfg!(test) { 4 } else { 32 };
 
-/// What a subtree holds.
+/// Summary counts of a subtree.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(super) struct Counts {
-    /// Keys whose newest row is a put.
+    /// The number of keys whose newest row is a put.
     pub(super) live: u64,
-    /// Keys with any row.
+    /// The number of keys with any row.
     pub(super) present: u64,
-    /// Rows of all keys.
+    /// The total number of rows.
     pub(super) rows: u64,
-    /// No row is above this revision.
+    /// An upper bound on the revisions of the rows.
     pub(super) newest: Revision,
 }
 
@@ -51,7 +54,7 @@ impl Counts {
         }
     }
 
-    /// Takes out what was counted in. `newest` stays: it is a bound.
+    /// Subtracts the counts of `other`. `newest` is unchanged, because it is only an upper bound.
     pub(super) fn minus(self, other: Self) -> Self {
         Self {
             live: self.live - other.live,
@@ -61,7 +64,8 @@ impl Counts {
         }
     }
 
-    /// Whether no key has a superseded row or a tombstone: a compaction finds nothing here.
+    /// Returns whether the subtree has no superseded rows or tombstones, so that a compaction can
+    /// skip it.
     pub(super) fn is_compact(&self) -> bool {
         self.rows == self.live
     }
@@ -86,14 +90,14 @@ pub(super) struct Leaf {
     pub(super) histories: Vec<History>,
 }
 
-/// `separators.len() + 1 == children.len()`.
+/// An inner node of the tree. Invariant: `separators.len() + 1 == children.len()`.
 #[derive(Clone, Debug)]
 pub(super) struct Branch {
     pub(super) separators: PackedKeys,
     pub(super) children: Vec<Child>,
 }
 
-/// The upper half of a node that grew too large, with the key it begins at.
+/// The upper half of a node that was split, and the separator key at which it starts.
 pub(super) struct Split {
     separator: Vec<u8>,
     above: Child,
@@ -108,7 +112,8 @@ pub(super) struct AppendOutcome {
     pub(super) row: IndexRow,
 }
 
-/// Makes the row that follows a key's newest one, or none if nothing is to change.
+/// A callback that receives a key's newest row and returns the row to append, or `None` to leave
+/// the key unchanged.
 pub(super) type NextRow<'a> = &'a mut dyn FnMut(Option<&IndexRow>) -> Option<IndexRow>;
 
 impl Child {
@@ -126,7 +131,8 @@ impl Child {
         Self { node: Arc::new(node), counts }
     }
 
-    /// Adds a row to a key of this root, which grows a level when it splits.
+    /// Appends a row to a key in the tree rooted here. The tree grows by one level if the root
+    /// splits.
     pub(super) fn append_at_root(
         &mut self,
         key: &[u8],
@@ -161,7 +167,8 @@ impl Child {
         Some(appended)
     }
 
-    /// Asserts the invariants at the head of this file, all the way down. Tests only: O(n).
+    /// Asserts the module's invariants for the whole subtree, and returns its depth. Takes O(n), so
+    /// it is only for tests.
     #[cfg(any(test, feature = "conformance"))]
     pub(super) fn check(&self) -> usize {
         let fresh = Child { node: Arc::clone(&self.node), ..Child::new((*self.node).clone()) };
@@ -185,7 +192,7 @@ impl Child {
         }
     }
 
-    /// *Units*: bytes on the heap, allocator's overhead not counted.
+    /// Returns the heap usage, excluding allocator overhead. *Units*: bytes.
     pub(super) fn heap_bytes(&self) -> usize {
         let inside: usize = match &*self.node {
             IndexNode::Leaf(leaf) => {
@@ -202,7 +209,7 @@ impl Child {
         16 + size_of::<IndexNode>() + inside
     }
 
-    /// Keys of a leaf, children of a branch.
+    /// Returns the number of keys in a leaf, or of children in a branch.
     pub(super) fn width(&self) -> usize {
         match &*self.node {
             IndexNode::Leaf(leaf) => leaf.histories.len(),
@@ -247,7 +254,8 @@ impl Leaf {
             self.histories.insert(place, history);
             return None;
         }
-        // Keys that come in order fill their leaves: the full one stays as it is.
+        // When a key is appended at the end, leave the full leaf intact, so that sequential inserts
+        // fill their leaves.
         let cut = if place == LEAF_KEYS_MAX { place } else { LEAF_KEYS_MAX / 2 };
         let mut above = self.split_off(cut);
         let (half, place) =
@@ -260,7 +268,8 @@ impl Leaf {
     fn split_off(&mut self, cut: usize) -> Leaf {
         let keys = self.keys.part(cut..self.keys.len());
         let histories = self.histories.split_off(cut);
-        // Only here is a leaf's prefix made as long as it can be.
+        // A split is the only time that an insert extends a leaf's shared prefix to its maximum
+        // length.
         self.keys = self.keys.part(0..cut);
         self.histories.shrink_to_fit();
         Leaf { keys, histories }
@@ -268,8 +277,8 @@ impl Leaf {
 }
 
 impl Branch {
-    /// Takes the upper half of child `place` in as its neighbour, and splits when that is one too
-    /// many.
+    /// Inserts the upper half of the split child `place` after that child, and splits this branch
+    /// if it overflows.
     fn take_in(&mut self, place: usize, split: Split) -> Option<Split> {
         self.separators.insert(place, &split.separator);
         grow(&mut self.children, 1);
@@ -289,7 +298,7 @@ impl Branch {
         Some(Split { separator, above: Child::new(IndexNode::Branch(above)) })
     }
 
-    /// Removes empty children, and joins neighbours that fit in half a node together.
+    /// Removes empty children, and merges neighbours that together fit in half a node.
     pub(super) fn tidy(&mut self) {
         let mut place = 0;
         while place < self.children.len() {
@@ -318,7 +327,7 @@ impl Branch {
         }
     }
 
-    /// Moves what child `place + 1` holds into child `place`.
+    /// Merges child `place + 1` into child `place`.
     fn join(&mut self, place: usize) {
         let separator = self.separators.key(place);
         let above = self.children.remove(place + 1);
@@ -333,7 +342,8 @@ impl Branch {
                 below.separators.insert(below.separators.len(), &separator);
                 below.separators.append(&above.separators);
                 below.children.extend_from_slice(&above.children);
-                // The last of the one and the first of the other have become neighbours.
+                // The last child of the lower branch and the first child of the upper branch are
+                // adjacent after the merge, and may be mergeable too.
                 below.tidy();
             }
             _ => unreachable!("all leaves are equally deep"),

@@ -1,7 +1,7 @@
-//! The reads of the tree: scans, counts, places.
+//! Read operations on the index tree: scans, counts and lookups by position.
 //!
-//! A subtree that no write touched after the asked revision is answered from its counts alone, so
-//! that an old revision costs the page and what changed since.
+//! A subtree with no writes after the requested revision is counted from its stored counts alone. A
+//! read at an old revision therefore costs only the page plus the changes since that revision.
 
 use std::ops::ControlFlow;
 
@@ -9,7 +9,7 @@ use super::node::{Branch, Child, IndexNode, Leaf};
 use super::{At, KeyState};
 use crate::engine::Direction;
 
-/// The part of a subtree that is asked for: `None` where the whole side is.
+/// The requested key range within a subtree. `None` means that the range is unbounded on that side.
 #[derive(Clone, Copy)]
 pub(super) struct Bounds<'a> {
     pub(super) from: Option<&'a [u8]>,
@@ -27,14 +27,14 @@ impl Bounds<'_> {
 }
 
 impl Branch {
-    /// The children that can hold asked keys, first and last.
+    /// Returns the positions of the first and last child that may contain keys within `bounds`.
     fn places(&self, bounds: Bounds<'_>) -> (usize, usize) {
         let first = bounds.from.map_or(0, |from| self.separators.at_or_below(from));
         let last = bounds.to.map_or(self.children.len() - 1, |to| self.separators.below(to));
         (first, last)
     }
 
-    /// The part of child `place` that is asked for.
+    /// Returns the bounds that apply within child `place`.
     fn inner<'a>(bounds: Bounds<'a>, place: usize, places: (usize, usize)) -> Bounds<'a> {
         Bounds {
             from: bounds.from.filter(|_| place == places.0),
@@ -72,7 +72,7 @@ impl Child {
         }
     }
 
-    /// Whether the newest state is the asked one throughout the subtree.
+    /// Returns whether the state at `at` equals the latest state throughout the subtree.
     fn is_unchanged_since(&self, at: At) -> bool {
         match at {
             At::Latest => true,
@@ -104,7 +104,7 @@ impl Child {
         }
     }
 
-    /// The `n`-th live key of the subtree, from 0.
+    /// Returns the `n`-th live key of the subtree, counting from 0.
     pub(super) fn nth(&self, mut n: u64) -> Option<Vec<u8>> {
         let mut node = &*self.node;
         loop {
@@ -154,7 +154,7 @@ impl Child {
     }
 }
 
-/// The visitor with the buffer that keys are put together in.
+/// A scan's visitor, with a buffer for reassembling prefix-compressed keys.
 pub(super) struct Visit<'a> {
     pub(super) visit: &'a mut dyn FnMut(&[u8], KeyState) -> ControlFlow<()>,
     pub(super) key: Vec<u8>,

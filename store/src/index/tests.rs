@@ -1,5 +1,5 @@
-//! The tree against the plain model: the same steps, the same answers, and snapshots that stay as
-//! they were.
+//! Tests the index tree against the reference model. The same operations must give the same
+//! results, and snapshots must never change.
 
 use std::ops::ControlFlow;
 
@@ -13,7 +13,7 @@ use crate::types::{Revision, RowRevision};
 enum IndexAction {
     Put(u16),
     Tombstone(u16),
-    /// All keys between two, in one revision.
+    /// Deletes all keys between the two given keys, in one revision.
     TombstoneRange(u16, u16),
     Compact {
         back: i64,
@@ -22,7 +22,8 @@ enum IndexAction {
     Snapshot,
 }
 
-/// A few hundred keys with shared beginnings, one a beginning of another.
+/// Maps a number to one of about a thousand keys that share prefixes. Some keys are prefixes of
+/// others.
 fn key(number: u16) -> Vec<u8> {
     let group = ["", "/a/", "/a/b/", "/registry/pods/default/", "\u{ff}"][usize::from(number % 5)];
     format!("{group}{}", number / 5 % 200).into_bytes()
@@ -39,7 +40,7 @@ fn action() -> impl Strategy<Value = IndexAction> {
     ]
 }
 
-/// Both indexes, written to alike.
+/// The tree and the model, which receive the same writes.
 #[derive(Clone, Default)]
 struct IndexPair {
     tree: KeyIndex,
@@ -93,7 +94,8 @@ impl IndexPair {
         assert_eq!(dropped, expected);
     }
 
-    /// Every question that the index answers, at every moment that can be asked for.
+    /// Asserts that the tree and the model agree on counts, scans and positions, at the compacted,
+    /// a middle and the latest revision.
     fn compare(&self, from: &[u8], to: Option<&[u8]>) {
         self.tree.check();
         assert_eq!(self.tree.live(), self.model.live());
@@ -173,7 +175,7 @@ proptest! {
     }
 }
 
-/// Fills, empties and refills: nodes split, join and vanish at every level.
+/// Fills, empties and refills the tree, so that nodes are split, merged and removed at every level.
 #[test]
 fn tree_shrinks_when_its_keys_are_compacted_away() {
     let mut tree = KeyIndex::new();
@@ -206,7 +208,7 @@ fn a_compaction_step_is_bounded_by_leaves_read_too() {
         tree.put(&key, RowRevision::new(2 * number + 2, 0));
         tree.put(&key, RowRevision::new(2 * number + 3, 0));
     }
-    // Nothing is old enough, but every leaf has superseded rows.
+    // No row is old enough to be dropped, but every leaf has superseded rows and must be inspected.
     let (mut compaction, mut steps) = (Compaction::new(Revision(1)), 0);
     while !compaction.is_done() {
         assert!(tree.compact(&mut compaction, 10).is_empty());

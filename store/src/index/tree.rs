@@ -1,7 +1,7 @@
-//! The index itself: a counted, copy-on-write B+-tree of key histories.
+//! The key index, implemented as a copy-on-write B+-tree of key histories with subtree counts.
 //!
-//! A clone shares all nodes and costs nothing; a write copies the nodes on its way that a clone
-//! still shares, and changes the others in place. One clone per applied batch is what readers get.
+//! A clone shares all nodes and is nearly free. A write copies the nodes on its path that are still
+//! shared with a clone, and modifies the others in place. Readers get one clone per applied batch.
 
 use std::ops::ControlFlow;
 
@@ -13,7 +13,7 @@ use super::{At, Compaction, DroppedRow, HistoryRow, KeyState};
 use crate::engine::Direction;
 use crate::types::{Revision, RowRevision};
 
-/// See the module's page.
+/// An ordered, copy-on-write map from each key to its revision history.
 #[derive(Clone, Debug)]
 pub struct KeyIndex {
     root: Child,
@@ -26,44 +26,47 @@ impl Default for KeyIndex {
 }
 
 impl KeyIndex {
-    /// An empty index.
+    /// Creates an empty index.
     pub fn new() -> Self {
         Self { root: Child::empty() }
     }
 
-    /// The number of keys whose newest row is a put.
+    /// Returns the number of keys whose newest row is a put.
     pub fn live(&self) -> u64 {
         self.root.counts.live
     }
 
-    /// The number of keys that have any row: live ones and those deleted but not yet compacted.
+    /// Returns the number of keys with any row: live keys, and deleted keys that are not yet
+    /// compacted.
     pub fn present(&self) -> u64 {
         self.root.counts.present
     }
 
-    /// The number of rows of all keys: what the engine holds of them.
+    /// Returns the total number of rows of all keys, which is also the number of history rows in
+    /// the engine.
     pub fn rows(&self) -> u64 {
         self.root.counts.rows
     }
 
-    /// The key's state at a moment; `None` when it does not exist then.
+    /// Returns the key's state at `at`, or `None` if the key did not exist then.
     pub fn get(&self, key: &[u8], at: At) -> Option<KeyState> {
         let (leaf, place) = self.root.find(key)?;
         leaf.state(place, at)
     }
 
-    /// The key's rows that are still there, oldest first.
+    /// Returns the key's remaining rows, oldest first.
     pub fn history(&self, key: &[u8]) -> Vec<HistoryRow> {
         let Some((leaf, place)) = self.root.find(key) else { return Vec::new() };
         leaf.histories[place].rows().map(IndexRow::history_row).collect()
     }
 
-    /// The row at or below `at` that etcd's HashKV keeps: the newest one, if it is not a tombstone.
+    /// Returns the row that etcd's HashKV keeps for the key: its newest row at or below `at`,
+    /// unless that is a tombstone.
     pub fn kept(&self, key: &[u8], at: Revision) -> Option<RowRevision> {
         self.get(key, At::Revision(at)).map(|state| state.modified)
     }
 
-    /// Adds a put, and answers the key's new state. `at` must be above all the key's rows.
+    /// Adds a put and returns the key's new state. `at` must be newer than all of the key's rows.
     pub fn put(&mut self, key: &[u8], at: RowRevision) -> KeyState {
         let mut next = |newest: Option<&IndexRow>| {
             let state = match newest.and_then(IndexRow::state) {
@@ -77,33 +80,35 @@ impl KeyIndex {
         state.expect("a put always adds a row that is not a tombstone")
     }
 
-    /// Adds a tombstone, and answers the state before it; `None`, and no change, when the key is
-    /// not live.
+    /// Adds a tombstone and returns the key's previous state. Returns `None` and changes nothing if
+    /// the key is not live.
     pub fn tombstone(&mut self, key: &[u8], at: RowRevision) -> Option<KeyState> {
         let mut next = |newest: Option<&IndexRow>| {
             newest.filter(|row| !row.is_tombstone())?;
             Some(IndexRow::new(HistoryRow { at, state: None }))
         };
-        // A look first: a key that is not there must not copy its path.
+        // Look the key up first, so that deleting a missing key does not copy the nodes on its
+        // path.
         self.get(key, At::Latest)?;
         self.root.append_at_root(key, &mut next)?.previous?.state()
     }
 
-    /// Adds a row read back from an engine, in the order of rows; `state` is `None` for a
-    /// tombstone.
+    /// Adds a row loaded from an engine. Rows must be added in revision order. `state` is `None`
+    /// for a tombstone.
     pub fn restore(&mut self, key: &[u8], row: HistoryRow) {
         let mut next = |_: Option<&IndexRow>| Some(IndexRow::new(row));
         self.root.append_at_root(key, &mut next);
     }
 
-    /// The number of keys in `from <= key < to` (`None`: no upper end) that exist at a moment.
+    /// Returns the number of keys in `from <= key < to` that exist at `at`. A `to` of `None` means
+    /// no upper bound.
     ///
-    /// O(log n) at the latest revision, O(log n + what changed since) at an older one.
+    /// Takes O(log n) at the latest revision, and O(log n + later changes) at an older revision.
     pub fn count(&self, from: &[u8], to: Option<&[u8]>, at: At) -> u64 {
         self.root.count(bounds(from, to), at)
     }
 
-    /// Visits the keys in `from <= key < to` that exist at a moment, until the visitor breaks.
+    /// Visits the keys in `from <= key < to` that exist at `at`, until the visitor breaks.
     pub fn scan(
         &self,
         from: &[u8],
@@ -116,17 +121,18 @@ impl KeyIndex {
         let _ = self.root.scan(bounds(from, to), at, direction, &mut visit);
     }
 
-    /// The `n`-th key (from 0) that is live in `from <= key < to`. O(log n).
+    /// Returns the `n`-th live key in `from <= key < to`, counting from 0. Takes O(log n).
     pub fn nth(&self, from: &[u8], to: Option<&[u8]>, n: u64) -> Option<Vec<u8>> {
         let below = self.count(&[], Some(from), At::Latest);
         self.root.nth(below.checked_add(n)?).filter(|key| to.is_none_or(|to| key.as_slice() < to))
     }
 
-    /// Goes on with a compaction until about `rows_max` rows were dropped, or as many leaves looked
-    /// at, or it is done. At 0 nothing happens.
+    /// Continues a compaction until about `rows_max` rows have been dropped or leaves inspected, or
+    /// until it is done. Does nothing if `rows_max` is 0.
     ///
-    /// Per key the newest row at or below the compaction's revision stays, and what is above it; a
-    /// tombstone at or below goes too, unless it is exactly at the revision.
+    /// Each key keeps its newest row at or below the compaction revision, and all later rows. If
+    /// that newest row is a tombstone, it is dropped too, unless it is exactly at the compaction
+    /// revision.
     pub fn compact(&mut self, compaction: &mut Compaction, rows_max: usize) -> Vec<DroppedRow> {
         let Some(from) = compaction.next.take_if(|_| rows_max > 0) else { return Vec::new() };
         let mut step = CompactionBudget {
@@ -142,13 +148,13 @@ impl KeyIndex {
         step.dropped
     }
 
-    /// Panics when the tree breaks one of its invariants. O(n): for tests.
+    /// Panics if the tree violates an invariant. Takes O(n), so it is only for tests.
     #[cfg(any(test, feature = "conformance"))]
     pub fn check(&self) {
         self.root.check();
     }
 
-    /// *Units*: bytes that the index takes on the heap, the allocator's own not counted.
+    /// Returns the heap usage of the index, excluding allocator overhead. *Units*: bytes.
     pub fn heap_bytes(&self) -> usize {
         self.root.heap_bytes()
     }

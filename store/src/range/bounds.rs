@@ -1,24 +1,24 @@
-//! Which keys a request means by `key` and `range_end`.
+//! Interprets the `key` and `range_end` of a request.
 //!
-//! Compat: etcd: no end is one key; the end `"\0"` is everything from the key on; an end at or
-//! before the key is nothing.
+//! Compat: as in etcd, an empty end selects one key, the end `"\0"` selects all keys from `key` on,
+//! and an end at or before `key` selects nothing.
 
-/// A set of neighbouring keys.
+/// A single key or a contiguous range of keys.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum KeyRange<'a> {
     /// One key.
     Point(&'a [u8]),
-    /// All keys from one on, up to another one, exclusive, if there is one.
+    /// All keys from a start key up to an optional end key.
     Span {
-        /// Inclusive.
+        /// The inclusive start of the range.
         from: &'a [u8],
-        /// Exclusive.
+        /// The exclusive end of the range, or `None` if the range is unbounded.
         to: Option<&'a [u8]>,
     },
 }
 
 impl<'a> KeyRange<'a> {
-    /// What `key` and `range_end` mean.
+    /// Interprets the `key` and `range_end` of a request.
     pub(crate) fn of(key: &'a [u8], range_end: &'a [u8]) -> Self {
         match range_end {
             [] => Self::Point(key),

@@ -1,9 +1,10 @@
-//! Ranges: from a request and a view to the answer with its encoded values.
+//! Evaluates a range request against a view, and builds the response from the encoded values.
 //!
 //! Invariants: `count` is the number of keys in the range at the revision, regardless of limit and
-//! filters; `more` is whether the filtered result is longer than the limit; the header carries the
-//! view's revision, not the requested one. A page costs O(log n + page), plus, for a past revision,
-//! the changes since then: the index counts its subtrees, and knows the newest change in each.
+//! filters. `more` is set if the filtered result exceeds the limit. The header has the view's
+//! revision, not the requested revision. A page costs O(log n + page size), plus, for a past
+//! revision, the changes since then, because the index stores the count and the newest revision of
+//! each subtree.
 
 mod bounds;
 mod order;
@@ -21,7 +22,7 @@ use crate::view::{View, ViewError};
 use order::{Filter, Order};
 use select::RangeQuery;
 
-/// Answers a range request.
+/// Evaluates a range request.
 pub(crate) fn range(
     view: &View<'_>,
     request: &RangeRequest,
@@ -38,8 +39,8 @@ pub(crate) fn range(
     Ok(spliced::RangeResponse { header, kvs: page.kvs, more: page.more, count })
 }
 
-/// Answers a range request without counting: its key-values, and whether there are more than the
-/// limit.
+/// Evaluates a range request without counting. Returns the key-values, and whether more keys exist
+/// beyond the limit.
 pub(crate) fn page(
     view: &View<'_>,
     request: &RangeRequest,
@@ -60,7 +61,7 @@ fn wanted<'a>(request: &RangeRequest, keys: KeyRange<'a>, at: At) -> RangeQuery<
     }
 }
 
-/// Counts the keys that a request means, at the moment it means.
+/// Counts the keys in a request's range at the requested revision.
 pub(crate) fn count(view: &View<'_>, request: &RangeRequest) -> Result<i64, ViewError> {
     let (_, at) = view.moment(request.revision)?;
     Ok(count_keys(view, &KeyRange::of(&request.key, &request.range_end), at))
@@ -74,14 +75,14 @@ fn count_keys(view: &View<'_>, keys: &KeyRange<'_>, at: At) -> i64 {
     }
 }
 
-/// A header with nothing but a revision: the rest is the door's.
+/// Returns a header with only the revision set. The gRPC service fills in the other fields.
 pub(crate) fn header(revision: i64) -> ResponseHeader {
     ResponseHeader { revision, ..ResponseHeader::default() }
 }
 
-/// Whether a request has an order and filters that pages can be made of.
+/// Returns whether a request can be paginated, which requires key order and no revision filters.
 ///
-/// Compat: etcd answers the others with `Unimplemented`.
+/// Compat: etcd rejects other requests with `Unimplemented`.
 pub fn can_be_paged(request: &RangeRequest) -> bool {
     validate::is_key_order(request) && !Filter::of(request).is_active()
 }

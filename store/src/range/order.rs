@@ -1,8 +1,8 @@
-//! In which order a range is wanted, which keys it leaves out, and how many it may stop at.
+//! The sort order, revision filters and limit of a range request.
 //!
-//! Compat: etcd applies the limit after filters and after any order but that of keys. Its one
-//! exception is kept: with no order given and a target other than the key, the limit is applied in
-//! key order first, and the page that is left is sorted.
+//! Compat: etcd applies the limit after filtering and sorting. Engram keeps etcd's one exception:
+//! with no sort order and a sort target other than the key, the limit is applied in key order
+//! first, and the resulting page is then sorted.
 
 use std::cmp::Ordering;
 
@@ -12,28 +12,29 @@ use proto::etcdserverpb::range_request::{SortOrder, SortTarget};
 use crate::engine::Direction;
 use crate::index::KeyState;
 
-/// What to sort a page by, when key order will not do.
+/// The sort criterion for a result that is not in key order.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Sort {
     pub(crate) target: SortTarget,
     pub(crate) descending: bool,
 }
 
-/// How to walk the keys, and what to do with what was found.
+/// The plan for iterating over the keys of a range, and for sorting and limiting the result.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Order {
-    /// How the keys are walked.
+    /// The direction in which the keys are iterated.
     pub(crate) direction: Direction,
-    /// How many are wanted; `usize::MAX`: all.
+    /// The maximum number of keys to return, or `usize::MAX` for no limit.
     pub(crate) limit: usize,
-    /// Whether the walk may stop once it knows that there are more than `limit`.
+    /// Whether iteration may stop as soon as it finds more than `limit` keys.
     pub(crate) stops_early: bool,
-    /// What the found keys are sorted by.
+    /// The sort to apply to the matching keys, if any.
     pub(crate) sort: Option<Sort>,
 }
 
 impl Order {
-    /// What a request asks for. Unknown numbers, which doors refuse, mean what 0 means.
+    /// Returns the order that a request specifies. Unknown enum values, which the gRPC service
+    /// rejects, are treated as 0.
     pub(crate) fn of(request: &RangeRequest) -> Self {
         let order = SortOrder::try_from(request.sort_order).unwrap_or(SortOrder::None);
         let target = SortTarget::try_from(request.sort_target).unwrap_or(SortTarget::Key);
@@ -56,7 +57,8 @@ impl Order {
 }
 
 impl Sort {
-    /// The order of two keys by their numbers. Equal for `Value`, which the numbers do not know.
+    /// Compares two keys by version or revision. Returns `Equal` for the targets `Key` and `Value`,
+    /// which `KeyState` does not contain.
     pub(crate) fn compare(&self, left: &KeyState, right: &KeyState) -> Ordering {
         let ordering = match self.target {
             SortTarget::Version => left.version.cmp(&right.version),
@@ -67,13 +69,13 @@ impl Sort {
         self.directed(ordering)
     }
 
-    /// Turns an ascending order into the one that is wanted.
+    /// Reverses an ascending ordering if the sort is descending.
     pub(crate) fn directed(&self, ascending: Ordering) -> Ordering {
         if self.descending { ascending.reverse() } else { ascending }
     }
 }
 
-/// Bounds on the revisions of the keys that are wanted; 0 is no bound.
+/// Bounds on the create and mod revisions of the keys to return. 0 means no bound.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Filter {
     min_mod: i64,

@@ -1,7 +1,7 @@
-//! Which keys a range answers with: walked in the index, filtered, sorted, cut, and only then
-//! fetched.
+//! Selects the keys of a range response. Keys are read from the index, filtered, sorted and
+//! truncated before their values are fetched.
 //!
-//! Invariant: rows are read for the page only, unless the order is that of values.
+//! Invariant: only the rows of the returned page are read, unless the result is sorted by value.
 
 use std::ops::ControlFlow;
 
@@ -16,7 +16,7 @@ use crate::index::{At, KeyState};
 use crate::types::RowRevision;
 use crate::view::{View, ViewError};
 
-/// What is asked for.
+/// The parameters of a range read.
 pub(super) struct RangeQuery<'a> {
     pub(super) keys: KeyRange<'a>,
     pub(super) at: At,
@@ -25,15 +25,15 @@ pub(super) struct RangeQuery<'a> {
     pub(super) keys_only: bool,
 }
 
-/// What was found.
+/// The result of a range read.
 pub(super) struct RangePage {
     pub(super) kvs: Vec<EncodedKeyValue>,
     pub(super) more: bool,
-    /// The number of keys in the range, when the walk happened to see them all.
+    /// The number of keys in the range, if the scan visited all of them.
     pub(super) all: Option<i64>,
 }
 
-/// A key that passed the filter. `key` is empty unless the answer is made from the index alone.
+/// A key that passed the filter. `key` is empty unless the response is built from the index alone.
 struct MatchingKey {
     key: Vec<u8>,
     state: KeyState,
@@ -69,8 +69,8 @@ pub(super) fn select(view: &View<'_>, wanted: &RangeQuery<'_>) -> Result<RangePa
     Ok(RangePage { kvs, more, all })
 }
 
-/// The common case, which may have a million keys: all that is kept of them is where their rows
-/// are.
+/// Handles the common case of a range in key order. It may match a million keys, so only the row
+/// revision of each key is collected.
 fn in_key_order(view: &View<'_>, wanted: &RangeQuery<'_>) -> Result<RangePage, ViewError> {
     let (mut rows, all) = walk(view, wanted, |_, state| state.modified);
     let more = rows.len() > wanted.order.limit;
@@ -79,8 +79,8 @@ fn in_key_order(view: &View<'_>, wanted: &RangeQuery<'_>) -> Result<RangePage, V
     Ok(RangePage { kvs, more, all })
 }
 
-/// What is kept of the keys that pass the filter, and how many there are without it if all were
-/// seen.
+/// Returns `keep` applied to each key that passes the filter, and the unfiltered key count if the
+/// scan did not stop early.
 fn walk<T>(
     view: &View<'_>,
     wanted: &RangeQuery<'_>,
@@ -102,7 +102,7 @@ fn walk<T>(
     (found, stopped.is_continue().then_some(seen))
 }
 
-/// Visits the keys of the range that exist at the moment.
+/// Visits the keys of the range that exist at the query's revision.
 fn each(
     view: &View<'_>,
     wanted: &RangeQuery<'_>,
@@ -125,7 +125,8 @@ fn each(
     }
 }
 
-/// Compat: etcd 3.7 answers keys-only ranges from its index, which knows no leases.
+/// Returns a key with its revisions and version. Compat: etcd 3.7 serves keys-only ranges from its
+/// index, which has no lease IDs.
 fn key_and_numbers(found: &MatchingKey) -> KeyValueView<'_> {
     KeyValueView {
         key: &found.key,
@@ -136,7 +137,7 @@ fn key_and_numbers(found: &MatchingKey) -> KeyValueView<'_> {
     }
 }
 
-/// The order of values needs them all.
+/// Returns a page sorted by value, which requires fetching the values of all matching keys.
 fn sorted_by_value(
     view: &View<'_>,
     found: &[MatchingKey],

@@ -1,8 +1,8 @@
-//! A range in pages, all of one revision: what `RangeStream` sends, piece by piece.
+//! Reads a range in pages at a fixed revision, for `RangeStream`.
 //!
-//! Invariant: the pages merged are the answer that a plain range would have given when the cursor
-//! was made. Between pages nothing is held: a compaction above the revision ends the stream with an
-//! error.
+//! Invariant: the concatenated pages equal the response that a plain range would have returned when
+//! the cursor was created. Nothing is pinned between pages, so a compaction past the revision ends
+//! the stream with an error.
 
 use bytes::{BufMut as _, Bytes, BytesMut};
 use proto::etcdserverpb::RangeRequest;
@@ -13,20 +13,20 @@ use crate::format::key_value;
 use crate::range;
 use crate::read_error::ReadError;
 
-/// Where a range in pages stands. Made by [`Reader::range_cursor`].
+/// The position of a paginated range read. Created by [`Reader::range_cursor`].
 #[derive(Clone, Debug)]
 pub struct RangeCursor {
-    /// The request from the next key on, at the pinned revision.
+    /// The request for the remaining keys, at the cursor's fixed revision.
     rest: RangeRequest,
-    /// What the last page says.
+    /// The header and count to return with the last page.
     end: RangeResponse,
-    /// Keys still wanted; `None`: all.
+    /// The number of keys still to return, or `None` if there is no limit.
     wanted: Option<i64>,
     done: bool,
 }
 
 impl RangeCursor {
-    /// Whether the last page was handed out.
+    /// Returns whether the last page has been returned.
     pub fn is_done(&self) -> bool {
         self.done
     }
@@ -61,11 +61,11 @@ impl Reader {
         })
     }
 
-    /// The next page, of at most `keys_max` keys (at least one).
+    /// Returns the next page, with at most `keys_max` keys. A `keys_max` of 0 is treated as 1.
     ///
-    /// *Shape*: header, `more` and `count` are in the last page only, whose header has the revision
-    /// that was current when the cursor was made. After it: empty. *Errors*: those of
-    /// [`Reader::range`].
+    /// *Shape*: only the last page has the header, `more` and `count`. Its header has the revision
+    /// that was current when the cursor was created. Calls after the last page return an empty
+    /// response. *Errors*: the same as [`Reader::range`].
     pub fn range_page(
         &self,
         cursor: &mut RangeCursor,
@@ -92,7 +92,7 @@ impl Reader {
     }
 }
 
-/// The smallest key after the last one of a page.
+/// Returns the smallest key greater than the last key of a page.
 fn key_after(kvs: &[EncodedKeyValue]) -> Result<Bytes, ReadError> {
     let Some(last) = kvs.last() else { return Ok(Bytes::new()) };
     let key = key_value::read(&last.0)?.key;

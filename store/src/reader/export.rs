@@ -1,7 +1,8 @@
-//! Exports the whole state as of one moment, for a copy in another store's format.
+//! Exports the whole state as of one point in time, so that it can be written in another store's
+//! format.
 //!
-//! Invariant: the rows of the history and the head are of one root, although the writer goes on.
-//! The only rows that may be missing are those that the root's own compaction removes.
+//! Invariant: the history rows and the head come from the same root, even while writes continue.
+//! The only rows that may be missing are rows that the root's own compaction removes.
 
 use std::ops::ControlFlow;
 
@@ -18,42 +19,43 @@ use crate::limits::READ_ATTEMPTS_MAX;
 use crate::root::Root;
 use crate::types::{LogId, MemberId, Revision};
 
-/// Everything but the history of keys.
+/// All exported state other than the key history.
 #[derive(Clone, Debug)]
 pub struct ExportedHead {
     /// The last applied entry.
     pub applied: LogId,
     /// The current revision.
     pub revision: Revision,
-    /// The compacted revision; -1: never.
+    /// The compacted revision, or -1 if the store was never compacted.
     pub compacted: Revision,
-    /// The compacted revision whose superseded rows are gone; -1: none yet.
+    /// The revision of the last finished physical compaction, or -1 if none has finished.
     pub finished: Revision,
-    /// By rising id.
+    /// The leases, sorted by ID.
     pub leases: Vec<LeaseInfo>,
     /// The active alarms.
     pub alarms: Vec<AlarmMember>,
     /// The members' attributes.
     pub members: Vec<MemberAttributes>,
-    /// Removed members, by rising id.
+    /// The IDs of removed members, sorted.
     pub removed_members: Vec<MemberId>,
-    /// Users, roles and the switch.
+    /// Users, roles and whether authentication is enabled.
     pub auth: AuthState,
 }
 
-/// Takes name and value of a change, or ends the export.
+/// A callback that receives the row name and value of each change. Returning an error aborts the
+/// export.
 pub type VisitChange<'a, E> = &'a mut dyn FnMut(&[u8], &[u8]) -> Result<(), E>;
 
-/// The state at one moment. It can be read several times, with the same result.
+/// A point-in-time view of the state. It can be read several times, with the same result.
 pub struct Export<'a> {
     root: &'a Root,
     rows: Box<dyn EngineSnapshot + 'a>,
 }
 
 impl Export<'_> {
-    /// Visits every kept change in order, then returns the rest of the state.
+    /// Visits every retained change in order, then returns the rest of the state.
     ///
-    /// *Errors*: the visitor's, and storage errors.
+    /// *Errors*: the visitor's errors, and storage errors.
     pub fn read<E: From<StorageError>>(
         &self,
         visit: VisitChange<'_, E>,
@@ -71,8 +73,8 @@ impl Export<'_> {
 
 /// Calls `read` with the current state.
 ///
-/// *Errors*: those of `read`; `Engine` if compactions follow each other so fast that no consistent
-/// state is found.
+/// *Errors*: the errors of `read`, or `Engine` if compactions are so frequent that no consistent
+/// state can be captured.
 pub(crate) fn with_export<T, E: From<StorageError>>(
     published: &ArcSwap<Root>,
     read: impl FnOnce(&Export<'_>) -> Result<T, E>,

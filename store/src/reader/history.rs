@@ -1,7 +1,7 @@
-//! Reads past events from the rows, for watchers that start in the past or fall behind.
+//! Reads past events from the stored rows, for watchers that start in the past or fall behind.
 //!
-//! Invariant: from the compacted revision on, every revision is whole and in order: the compaction
-//! keeps what happened exactly at its revision, tombstones too (etcd #19179).
+//! Invariant: from the compacted revision on, every revision is complete and in order. A compaction
+//! keeps all changes made exactly at its revision, including tombstones (etcd #19179).
 
 use std::ops::ControlFlow;
 
@@ -15,7 +15,7 @@ use crate::format::layout::{first_name, read_name};
 use crate::root::Root;
 use crate::types::{LeaseId, Revision, RowRevision};
 
-/// The events of `from..=to`, as far as the limits allow.
+/// Returns the events of revisions `from..=to`, up to the given limits.
 pub(crate) fn events(
     root: &Root,
     from: Revision,
@@ -50,7 +50,7 @@ struct EventCollector {
 }
 
 impl EventCollector {
-    /// Takes a row, unless it begins a revision beyond the limits.
+    /// Adds a row's event, or breaks if the row starts a revision beyond the limits.
     fn row(
         &mut self,
         name: &[u8],
@@ -86,7 +86,7 @@ impl EventCollector {
     }
 }
 
-/// The event that a row records.
+/// Converts a stored row into an event.
 fn event(at: RowRevision, tombstone: bool, row: &[u8]) -> Result<Event, StorageError> {
     let kv = key_value::read(row)?;
     if tombstone {

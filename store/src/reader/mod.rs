@@ -1,8 +1,8 @@
-//! Reads of the last published state: cheap to clone, never in the writer's way.
+//! Reads from the last published state. A reader is cheap to clone and never blocks the writer.
 //!
-//! Invariant: each answer is of one root. Rows can be compacted away under an older root; a read
-//! that may have missed some finds out by looking at the newest root afterwards, and is made again
-//! there, or is refused as compacted when it named the revision.
+//! Invariant: each response comes from a single root. A compaction can remove rows that an older
+//! root still refers to, so a read checks the newest root afterwards. If it may have missed rows,
+//! it is retried on that root, or fails as compacted if it requested a specific revision.
 
 pub(crate) mod cursor;
 pub(crate) mod export;
@@ -38,7 +38,8 @@ use crate::types::{Digest, LeaseId, LogId, Revision};
 use crate::view::{View, ViewError};
 use export::{Export, ExportedHead, VisitChange};
 
-/// See the module's page. Send and Sync; blocks only on the engine's own reads.
+/// A handle for reading the last published state. It is `Send` and `Sync`, and blocks only on the
+/// engine's own reads.
 #[derive(Clone)]
 pub struct Reader {
     published: Arc<ArcSwap<Root>>,
@@ -53,62 +54,64 @@ impl Reader {
         self.published.load_full()
     }
 
-    /// The current revision; 1 for a fresh store. It never falls, except for an install of an older
-    /// state.
+    /// Returns the current revision, which is 1 for a new store. It decreases only if an older
+    /// state is installed.
     pub fn revision(&self) -> Revision {
         Revision(self.published.load().revision)
     }
 
-    /// The revision the history is compacted at: reads below it are refused, at it they are not.
-    /// -1: never.
+    /// Returns the compacted revision, or -1 if the store was never compacted. Reads below it are
+    /// rejected; reads at it are allowed.
     pub fn compacted_revision(&self) -> Revision {
         Revision(self.published.load().compacted)
     }
 
-    /// The compacted revision whose superseded rows are all gone from this member. -1: none yet.
+    /// Returns the revision of the last physical compaction that this member finished, or -1 if
+    /// there is none.
     pub fn physically_compacted_revision(&self) -> Revision {
         Revision(self.published.load().finished)
     }
 
-    /// The index of the last applied entry; 0: none.
+    /// Returns the index of the last applied entry, or 0 if there is none.
     pub fn applied_index(&self) -> u64 {
         self.applied().index
     }
 
-    /// The last applied entry; term and index 0: none.
+    /// Returns the ID of the last applied entry. Term and index are 0 if there is none.
     pub fn applied(&self) -> LogId {
         self.published.load().applied.unwrap_or_default()
     }
 
-    /// The last applied entry and the state digest after it, of one moment.
+    /// Returns the last applied entry and the state digest after it, read atomically.
     pub fn digest_at_applied(&self) -> (LogId, Digest) {
         let root = self.published.load();
         (root.applied.unwrap_or_default(), root.digest)
     }
 
-    /// The state machine version the cluster has agreed on: proposals are made for it.
+    /// Returns the state machine version that the cluster has agreed on, which proposals must
+    /// target.
     pub fn state_machine_version(&self) -> u32 {
         self.published.load().state_machine_version
     }
 
-    /// Whether commands and reads must come from a user.
+    /// Returns whether authentication is enabled.
     pub fn auth_enabled(&self) -> bool {
         self.published.load().auth.enabled
     }
 
-    /// The revision of users and roles.
+    /// Returns the auth revision, which counts changes to users and roles.
     pub fn auth_revision(&self) -> u64 {
         self.published.load().auth.revision
     }
 
-    /// Users and roles at this moment. A clone of a few pointers.
+    /// Returns the current users and roles. This clones only a few pointers.
     pub fn auth(&self) -> AuthState {
         self.published.load().auth.clone()
     }
 
-    /// Whether a user may make a call now; the auth revision of that moment.
+    /// Checks that a user may make a call at the current auth revision, and returns that revision.
     ///
-    /// *Errors*: those of [`Reader::permit`], but never `AuthOldRevision`.
+    /// *Errors*: the same as [`Reader::permit`], except `AuthOldRevision`.
     pub fn permit_now(&self, username: &str, call: &Call<'_>) -> Result<u64, EtcdError> {
         let root = self.published.load();
         let auth_revision = root.auth.revision();
@@ -116,9 +119,10 @@ impl Reader {
         permit(&root.auth, &root.leases, asker, call).map(|()| auth_revision)
     }
 
-    /// Checks whether `asker` may make a call now; always passes while authentication is off.
+    /// Checks that `asker` may make a call in the current state. Always succeeds while
+    /// authentication is disabled.
     ///
-    /// *Errors*: etcd's, which its clients know how to handle.
+    /// *Errors*: etcd's auth errors, which its clients know how to handle.
     pub fn permit(&self, asker: Asker<'_>, call: &Call<'_>) -> Result<(), EtcdError> {
         let root = self.published.load();
         permit(&root.auth, &root.leases, asker, call)
@@ -131,17 +135,17 @@ impl Reader {
         self.published.load().check_alarms(request)
     }
 
-    /// Answers a range. The header carries the current revision only.
+    /// Evaluates a range request. The response header has only the current revision set.
     ///
-    /// *Errors*: [`ReadError::Compacted`], [`ReadError::FutureRevision`], storage.
+    /// *Errors*: [`ReadError::Compacted`], [`ReadError::FutureRevision`], and storage errors.
     pub fn range(&self, request: &RangeRequest) -> Result<spliced::RangeResponse, ReadError> {
         self.published.load().counters.add(OperationCounts::of_ranges(1));
         self.at_one_root(|view| range::range(view, request))
     }
 
-    /// Answers a transaction that only reads ([`crate::validate::is_read_only`]).
+    /// Evaluates a read-only transaction (see [`crate::validate::is_read_only`]).
     ///
-    /// *Errors*: those of [`Reader::range`], and [`ReadError::Writes`].
+    /// *Errors*: the same as [`Reader::range`], and [`ReadError::Writes`].
     pub fn read_txn(&self, request: &TxnRequest) -> Result<spliced::TxnResponse, ReadError> {
         if !crate::validate::is_read_only(request) {
             return Err(ReadError::Writes);
@@ -149,13 +153,12 @@ impl Reader {
         self.at_one_root(|view| read_txn::read_txn(view, request))
     }
 
-    /// What happened in `from..=to`, as far as the limits allow: at least one revision, if there is
-    /// one.
+    /// Returns the events of revisions `from..=to` up to the limits, but at least one revision if
+    /// any exists.
     ///
-    /// *Shape*: rising revisions, each whole; go on after the last one. `to` above the current
-    /// revision is cut.
-    /// *Errors*: [`ReadError::Compacted`] when `from` is below the compacted revision; at it is
-    /// legal.
+    /// *Shape*: complete revisions in ascending order; the caller continues after the last one.
+    /// `to` is capped at the current revision. *Errors*: [`ReadError::Compacted`] if `from` is
+    /// below the compacted revision. Starting at the compacted revision is allowed.
     pub fn events(
         &self,
         from: Revision,
@@ -164,14 +167,15 @@ impl Reader {
     ) -> Result<Vec<RevisionEvents>, ReadError> {
         self.refuse_compacted(from.0)?;
         let events = self.read_root(|root| history::events(root, from, to, limits))?;
-        // Rows may have gone while they were read.
+        // Check again, because a compaction may have removed rows during the read.
         self.refuse_compacted(from.0)?;
         Ok(events)
     }
 
-    /// The encoded `KeyValue` of a key at a revision; `None` when it did not exist then.
+    /// Returns the encoded `KeyValue` of a key at a revision, or `None` if the key did not exist
+    /// then.
     ///
-    /// *Errors*: [`ReadError::Compacted`], [`ReadError::FutureRevision`], storage.
+    /// *Errors*: [`ReadError::Compacted`], [`ReadError::FutureRevision`], and storage errors.
     pub fn value_at(&self, key: &[u8], revision: Revision) -> Result<Option<Bytes>, ReadError> {
         self.at_one_root(|view| {
             let (_, at) = view.moment(revision.0)?;
@@ -179,10 +183,10 @@ impl Reader {
         })
     }
 
-    /// etcd's `HashKV` up to a revision; 0: the current one. Reads everything: not for an async
-    /// thread.
+    /// Computes etcd's `HashKV` up to a revision, where 0 means the current revision. Reads the
+    /// whole history, so do not call it on an async thread.
     ///
-    /// *Errors*: [`ReadError::Compacted`], [`ReadError::FutureRevision`], storage.
+    /// *Errors*: [`ReadError::Compacted`], [`ReadError::FutureRevision`], and storage errors.
     pub fn hash_kv(&self, revision: Revision) -> Result<HashKv, ReadError> {
         if let Some(hash) = self.hash_before_compaction(revision)? {
             return Ok(hash);
@@ -192,20 +196,22 @@ impl Reader {
                 return Ok(hash::hash_of_nothing(view.root, revision));
             }
             let (revision, _) = view.moment(revision.0)?;
-            // The whole history counts, so any compaction meanwhile spoils it.
+            // The hash covers the whole history, so any concurrent compaction invalidates it.
             view.looks_back_to(view.root.compacted);
             Ok(hash::hash_kv(view.root, revision, view.root.compacted)?)
         })
     }
 
-    /// The hash of a revision that was compacted at, if this process made it: it costs nothing.
+    /// Returns the cached hash of a compaction revision, if this process computed it. This reads no
+    /// rows.
     pub fn remembered_hash(&self, revision: Revision) -> Option<HashKv> {
         self.root().hashes.known(revision)
     }
 
-    /// The hash of a revision saved before it was compacted; `None` for other revisions.
+    /// Returns the hash of a compaction revision as of just before that compaction, or `None` for
+    /// other revisions.
     fn hash_before_compaction(&self, revision: Revision) -> Result<Option<HashKv>, ReadError> {
-        // Compat: 0 asks for the current revision, and that is hashed as it is.
+        // Compat: 0 requests the current revision, which is hashed in its current state.
         if revision.0 <= 0 {
             return Ok(None);
         }
@@ -216,13 +222,16 @@ impl Reader {
         };
         let hash = hash::hash_kv(&root, revision.0, before);
         let hash = hash.inspect_err(|error| root.record_damage(error))?;
-        // Order: no row goes before the hash is known. If it is by now, some may have gone.
+        // Order: no row is removed until the hash is cached. If it has been cached in the meantime,
+        // this scan may have missed rows, so prefer the cached hash.
         Ok(self.root().hashes.known(revision).or(Some(hash)))
     }
 
-    /// A checksum of all that is replicated: equal on members with the same last entry.
+    /// Computes a checksum of all replicated state. It is equal on members that have applied the
+    /// same entries.
     ///
-    /// *Errors*: those of [`Reader::hash_kv`]. Reads everything: not for an async thread.
+    /// *Errors*: the same as [`Reader::hash_kv`]. Reads everything, so do not call it on an async
+    /// thread.
     pub fn hash(&self) -> Result<u32, ReadError> {
         self.at_one_root(|view| {
             view.looks_back_to(view.root.compacted);
@@ -230,10 +239,11 @@ impl Reader {
         })
     }
 
-    /// Visits every kept change in name order, then returns the rest of the state, all as of one
-    /// moment despite concurrent writes. Reads everything, so do not call it on an async thread.
+    /// Visits every retained change in revision order, then returns the rest of the state. The
+    /// result is consistent despite concurrent writes. Reads everything, so do not call it on an
+    /// async thread.
     ///
-    /// *Errors*: the visitor's, and storage.
+    /// *Errors*: the visitor's errors, and storage errors.
     pub fn export<E: From<StorageError>>(
         &self,
         visit: VisitChange<'_, E>,
@@ -241,9 +251,9 @@ impl Reader {
         self.with_export(|export| export.read(visit))
     }
 
-    /// Calls `read` with the state of this moment, which it can [read](Export::read) repeatedly.
+    /// Calls `read` with a view of the current state, which it can [read](Export::read) repeatedly.
     ///
-    /// *Errors*: those of `read`, and storage errors.
+    /// *Errors*: the errors of `read`, and storage errors.
     pub fn with_export<T, E: From<StorageError>>(
         &self,
         read: impl FnOnce(&Export<'_>) -> Result<T, E>,
@@ -251,32 +261,32 @@ impl Reader {
         export::with_export(&self.published, read)
     }
 
-    /// A lease; `None` when it does not exist.
+    /// Returns a lease, or `None` if it does not exist.
     pub fn lease(&self, id: LeaseId) -> Option<LeaseInfo> {
         self.published.load().leases.get(id)
     }
 
-    /// All leases, by rising id.
+    /// Returns all leases, sorted by ID.
     pub fn leases(&self) -> Vec<LeaseInfo> {
         self.published.load().leases.all()
     }
 
-    /// The keys of a lease, sorted.
+    /// Returns the sorted keys of a lease.
     pub fn lease_keys(&self, id: LeaseId) -> Vec<Bytes> {
         self.published.load().leases.keys(id)
     }
 
-    /// The active alarms, by member.
+    /// Returns the active alarms, sorted by member.
     pub fn alarms(&self) -> Vec<AlarmMember> {
         self.published.load().alarms_of(0)
     }
 
-    /// The version that operators go back to, while they do.
+    /// Returns the target version of the downgrade in progress, if any.
     pub fn downgrade_target(&self) -> Option<String> {
         self.published.load().downgrade_target.clone()
     }
 
-    /// The members' attributes, by id.
+    /// Returns the attributes of all members, sorted by ID.
     pub fn members(&self) -> Vec<MemberAttributes> {
         self.published.load().members.values().cloned().collect()
     }
@@ -286,30 +296,33 @@ impl Reader {
         self.published.load().sizes()
     }
 
-    /// Returns the operations since the store was opened.
+    /// Returns the operation counts since the store was opened.
     pub fn operation_counts(&self) -> OperationCounts {
         self.published.load().counters.totals()
     }
 
-    /// Returns the error of the first read that found the files damaged. It stays until a snapshot
+    /// Returns the first corruption error that a read encountered. It is kept until a snapshot
     /// replaces the state.
     pub fn damage(&self) -> Option<String> {
         self.published.load().damage.get().cloned()
     }
 
-    /// See [`crate::engine::Engine::flush_in_progress`].
+    /// Returns the number of completed flushes if a flush is running. See
+    /// [`crate::engine::Engine::flush_in_progress`].
     pub fn flush_in_progress(&self) -> Option<u64> {
         self.published.load().engine.flush_in_progress()
     }
 
-    /// The number of keys that exist now.
+    /// Returns the number of live keys.
     pub fn key_count(&self) -> u64 {
         self.published.load().index.live()
     }
 
-    /// A consistent copy of everything, and how far *it* is applied, read from the finished copy.
+    /// Creates a checkpoint, and returns it with the applied state read from the finished
+    /// checkpoint.
     ///
-    /// `dir` must not exist, its parent must (see [`crate::engine::Engine::checkpoint`]). Slow.
+    /// `dir` must not exist, but its parent must (see [`crate::engine::Engine::checkpoint`]). This
+    /// is slow.
     pub fn checkpoint(
         &self,
         dir: &Path,
@@ -319,12 +332,12 @@ impl Reader {
         Ok((checkpoint, applied))
     }
 
-    /// Gives the room of removed rows back to the file system (Defragment). Slow.
+    /// Returns the disk space of removed rows to the file system (Defragment). This is slow.
     pub fn reclaim(&self) -> Result<(), StorageError> {
         self.read_root(|root| root.engine.reclaim())
     }
 
-    /// Reads from the current root, and remembers damage that the read finds.
+    /// Reads from the current root, and records any corruption that the read finds.
     fn read_root<T>(
         &self,
         read: impl FnOnce(&Root) -> Result<T, StorageError>,
@@ -333,8 +346,8 @@ impl Reader {
         read(&root).inspect_err(|error| root.record_damage(error))
     }
 
-    /// Reads from one root, and again from a newer one while the history was compacted under the
-    /// read.
+    /// Runs a read against a single root, and retries on a newer root if a concurrent compaction
+    /// may have removed rows that it needed.
     pub(crate) fn at_one_root<T>(
         &self,
         read: impl Fn(&View<'_>) -> Result<T, ViewError>,

@@ -1,4 +1,4 @@
-//! Transactions that only read: answered from a root, without the log.
+//! Evaluates read-only transactions directly against a root, without going through the log.
 
 use proto::etcdserverpb::TxnRequest;
 use proto::etcdserverpb::request_op::Request;
@@ -12,7 +12,8 @@ use crate::plan::TxnPlan;
 use crate::range;
 use crate::view::{View, ViewError};
 
-/// Answers a transaction without writes; empty operations, which doors refuse, answer nothing.
+/// Evaluates a read-only transaction. An empty operation, which the gRPC service rejects, gets an
+/// empty response.
 pub(crate) fn read_txn(
     view: &View<'_>,
     txn: &TxnRequest,

@@ -1,4 +1,4 @@
-//! One run: random actions on the store and on the model, every answer compared.
+//! Runs random actions on both the store and the model, and compares every response.
 
 use std::sync::Arc;
 
@@ -16,7 +16,8 @@ use super::model::Model;
 use super::requests::TestAction;
 use super::session::{Session, open};
 
-/// Loses what an engine has not flushed; false when it cannot.
+/// A callback that discards an engine's unflushed writes. It returns false if the engine cannot
+/// simulate a crash.
 pub type Crash<'a> = &'a mut dyn FnMut() -> bool;
 
 /// Runs `actions` on a fresh engine.
@@ -40,21 +41,21 @@ pub fn run(engine: Arc<dyn Engine>, crash: Crash<'_>, actions: &[TestAction]) {
     run.compare_all_revisions();
 }
 
-/// The store remembers the hashes of so many compactions at least.
+/// The minimum number of compaction hashes that the store remembers.
 const COMPACTIONS_REMEMBERED: usize = 10;
 
 struct ModelRun {
     session: Session,
     model: Model,
     entries: Vec<TestEntry>,
-    /// The compactions that were made before the store was last opened.
+    /// The number of compactions before the store was last opened. Their hashes are lost.
     forgotten: usize,
 }
 
 struct TestEntry {
     at: LogId,
     batch: Batch,
-    /// The compactions before it.
+    /// The number of compactions before this entry.
     compactions: usize,
 }
 
@@ -142,8 +143,8 @@ impl ModelRun {
             assert!(matches!(events, Err(ReadError::Compacted { .. })));
             return;
         }
-        // A transaction that no door lets through may change a key twice; of these the compaction,
-        // made exactly at its revision, keeps the last.
+        // A transaction that validation would reject can change a key twice. A compaction exactly
+        // at its revision keeps only the last change, so skip that revision.
         let from = match self.changed_twice(from) && from == self.model.compacted {
             true => from + 1,
             false => from,
@@ -160,7 +161,7 @@ impl ModelRun {
         changes.any(|change| !keys.insert(&change.key))
     }
 
-    /// Compares events with the model's changes from the given one on.
+    /// Compares events with the model's changes, starting at index `first`.
     fn compare_events(&self, events: &[RevisionEvents], first: usize) {
         let actual_events = events.iter().flat_map(|one| {
             assert!(!one.events.is_empty());
@@ -184,7 +185,7 @@ impl ModelRun {
         let remembered = &self.model.compactions[self.forgotten..];
         let newest = remembered.iter().rposition(|one| one.revision == revision);
         if let Some(at) = newest.filter(|_| revision != 0) {
-            // An older one may be forgotten by now.
+            // The hash of an older compaction may have been evicted.
             if remembered.len() - at <= COMPACTIONS_REMEMBERED {
                 let hash = answer.expect("what was compacted is remembered");
                 assert_eq!(hash.compact_revision.0, remembered[at].before);
@@ -206,7 +207,8 @@ impl ModelRun {
         }
     }
 
-    /// A crash, and the log's entries again: the same state comes of it.
+    /// Crashes the store, replays the lost log entries, and asserts that the state is the same as
+    /// before.
     fn crash(&mut self, crash: Crash<'_>) {
         if !crash() {
             return;
@@ -238,7 +240,7 @@ impl ModelRun {
         }
     }
 
-    /// Every revision that is kept, read key by key and as a whole.
+    /// Compares every retained revision with the model, both key by key and as a full range.
     fn compare_all_revisions(&self) {
         let reader = self.session.reader();
         for revision in self.model.compacted.max(1)..=self.model.revision() {

@@ -1,5 +1,5 @@
-//! What the store's tests share, here and in `store/rocks`: a pair of stores driven alike, a plain
-//! model, random requests, and the language of the golden scripts.
+//! Test support shared by this crate and `store/rocks`: a pair of stores that receive the same
+//! entries, a reference model, random requests, and the golden script language.
 #![expect(dead_code, unreachable_pub, reason = "each test program uses a part of it")]
 
 pub mod check;

@@ -1,5 +1,5 @@
-//! The store as one would write it on a blackboard: every revision's keys are kept as a whole, and
-//! each question is answered by looking at all of them. Slow, small, and sharing no code with the
+//! A naive reference model of the store. It keeps a full copy of the keys at every revision and
+//! evaluates each read by scanning them all. It is slow and small, and shares no code with the
 //! store.
 
 use std::cmp::Ordering;
@@ -19,10 +19,10 @@ use proto::spliced::{self, EncodedKeyValue};
 use proto::status::EtcdError;
 use store::{ApplyError, LeaseId, Outcome, Response, Revision};
 
-/// The keys of one moment.
+/// All keys at one revision.
 type ModelKeys = BTreeMap<Bytes, KeyValue>;
 
-/// One change: where it is, and the value it left; `None` for a deletion.
+/// One change: its revision, its key, and the new value, which is `None` for a deletion.
 #[derive(Clone, Debug)]
 pub struct ModelChange {
     pub main: i64,
@@ -31,28 +31,28 @@ pub struct ModelChange {
     pub kv: Option<KeyValue>,
 }
 
-/// One compaction, and what `HashKV` of its revision was over until then.
+/// One compaction, with the input bytes of `HashKV` at its revision just before it ran.
 #[derive(Clone, Debug)]
 pub struct Compaction {
     pub revision: i64,
-    /// The compacted revision before it.
+    /// The previous compacted revision.
     pub before: i64,
     pub hashed: Option<Vec<u8>>,
 }
 
-/// See the module's page.
+/// The reference model of the store's state.
 #[derive(Clone, Debug)]
 pub struct Model {
-    /// The keys after each revision; the first is revision 1.
+    /// The keys after each revision, starting with revision 1.
     moments: Vec<ModelKeys>,
     pub changes: Vec<ModelChange>,
     pub compacted: i64,
     pub compactions: Vec<Compaction>,
-    /// Granted and remaining seconds.
+    /// The granted and remaining TTL of each lease, in seconds.
     pub leases: BTreeMap<i64, (i64, i64)>,
 }
 
-/// A command at work: what it has changed so far, on top of the last moment.
+/// The working state of a command in progress: the keys and the changes made so far.
 struct Work {
     keys: ModelKeys,
     changes: Vec<ModelChange>,
@@ -76,17 +76,17 @@ impl Model {
         self.moments.len() as i64
     }
 
-    /// The keys at a revision that is kept.
+    /// Returns the keys at a retained revision.
     pub fn keys_at(&self, revision: i64) -> &ModelKeys {
         &self.moments[usize::try_from(revision).expect("revisions are positive") - 1]
     }
 
-    /// The keys now.
+    /// Returns the current keys.
     pub fn keys(&self) -> &ModelKeys {
         self.keys_at(self.revision())
     }
 
-    /// The keys attached to a lease now, sorted.
+    /// Returns the keys currently attached to a lease, sorted.
     pub fn lease_keys(&self, id: i64) -> Vec<Bytes> {
         self.keys().values().filter(|kv| kv.lease == id).map(|kv| kv.key.clone()).collect()
     }
@@ -215,7 +215,7 @@ impl Model {
         Ok(spliced::TxnResponse { header: header(0), succeeded, responses })
     }
 
-    /// Answers a range outside of any command.
+    /// Evaluates a range request outside a command.
     pub fn range(&self, request: &RangeRequest) -> ModelResult<spliced::RangeResponse> {
         let work = Work { keys: self.keys().clone(), changes: Vec::new(), main: 0 };
         self.range_at(request, &work, self.revision())
@@ -242,8 +242,9 @@ impl Model {
         Ok(answer_range(request, keys, now))
     }
 
-    /// What `HashKV` is over: names and values of the changes that count, in order; `None` when
-    /// nothing is kept at the revision, and the answer depends on what was removed already.
+    /// Returns the input bytes of `HashKV`: the names and values of the included changes, in order.
+    /// Returns `None` if no key is kept at the revision, because the hash then depends on the
+    /// progress of physical compaction.
     pub fn hashed(&self, revision: i64) -> Option<Vec<u8>> {
         let kept: BTreeSet<(i64, i64)> = self.kept(revision);
         if kept.is_empty() && self.compacted >= 0 {
@@ -361,7 +362,7 @@ fn holds(compare: &Compare, keys: &ModelKeys) -> bool {
     let all: Vec<&KeyValue> = inside(keys, &compare.key, &compare.range_end).collect();
     let absent = KeyValue::default();
     match all.is_empty() {
-        // 3 is VALUE.
+        // Compare target 3 is VALUE, which never matches a missing key.
         true => compare.target != 3 && holds_for(compare, &absent),
         false => all.into_iter().all(|kv| holds_for(compare, kv)),
     }
@@ -390,7 +391,7 @@ fn holds_for(compare: &Compare, kv: &KeyValue) -> bool {
     }
 }
 
-/// Sorting, filtering and cutting in etcd's order, over all keys.
+/// Evaluates a range over all keys, filtering, sorting and truncating in the same order as etcd.
 fn answer_range(request: &RangeRequest, keys: &ModelKeys, now: i64) -> spliced::RangeResponse {
     let mut kvs: Vec<KeyValue> = inside(keys, &request.key, &request.range_end).cloned().collect();
     let count = kvs.len() as i64;
@@ -430,7 +431,8 @@ fn answer_range(request: &RangeRequest, keys: &ModelKeys, now: i64) -> spliced::
     kvs.truncate(limit);
     for kv in kvs.iter_mut().filter(|_| request.keys_only) {
         kv.value = Bytes::new();
-        // 4 is VALUE: the only order for which the values, and leases with them, are read.
+        // Sort target 4 is VALUE, the only target for which a keys-only range reads the values, and
+        // with them the leases.
         kv.lease = if request.sort_target == 4 { kv.lease } else { 0 };
     }
     let kvs = kvs.iter().map(EncodedKeyValue::encode).collect();

@@ -1,5 +1,5 @@
-//! Random requests over few keys, few leases and few values, so that they meet; within and beyond
-//! the bounds of what is legal.
+//! Generates random valid and invalid requests. They use few keys, leases and values, so that they
+//! often affect each other.
 
 use bytes::Bytes;
 use proptest::prelude::*;
@@ -11,32 +11,32 @@ use proto::etcdserverpb::{
 };
 use proto::log::command::Request;
 
-/// What a test does next.
+/// One step of a randomized test.
 #[derive(Clone, Debug)]
 pub enum TestAction {
     /// Applies an entry.
     Entry(Vec<Request>),
-    /// Reads.
+    /// Runs a range request.
     Range(RangeRequest),
-    /// Reads in pages of this many keys.
+    /// Runs a range request in pages of the given size.
     Stream(RangeRequest, usize),
-    /// Reads a transaction that does not write.
+    /// Runs a read-only transaction.
     ReadTxn(TxnRequest),
-    /// Reads events from this far below the present on.
+    /// Reads events, starting this many revisions before the current revision.
     Events(i64),
-    /// Asks for `HashKV` this far below the present.
+    /// Requests `HashKV` at this many revisions before the current revision.
     HashKv(i64),
-    /// Removes compacted rows.
+    /// Runs one step of physical compaction with the given row limit.
     Step(usize),
-    /// Opens the store again.
+    /// Reopens the store.
     Restart,
-    /// Makes all durable.
+    /// Flushes the store.
     Flush,
-    /// Loses what is not durable, and applies it again.
+    /// Discards unflushed writes and replays the lost entries.
     Crash,
 }
 
-/// Any action, writes before all.
+/// Generates a random action, most often a write.
 pub fn action() -> impl Strategy<Value = TestAction> {
     prop_oneof![
         12 => prop::collection::vec(request(), 1..4).prop_map(TestAction::Entry),
@@ -73,7 +73,7 @@ fn lease() -> impl Strategy<Value = i64> {
     prop::sample::select(vec![0, 0, 0, 1, 2, -3])
 }
 
-/// Revisions from below to above what a short run reaches.
+/// Generates revisions that range from negative to beyond the last revision of a short run.
 fn revision() -> impl Strategy<Value = i64> {
     prop_oneof![4 => Just(0), 8 => 1..25i64, 1 => -2..1i64]
 }
@@ -104,7 +104,7 @@ fn delete() -> impl Strategy<Value = DeleteRangeRequest> {
     })
 }
 
-/// A range with any options.
+/// Generates a range request with random options.
 pub fn range() -> impl Strategy<Value = RangeRequest> {
     let sort = (0..3i32, 0..5i32);
     let flags = (prop::bool::weighted(0.2), prop::bool::weighted(0.2));
@@ -158,7 +158,7 @@ fn operation(depth: u32) -> BoxedStrategy<RequestOp> {
     prop::option::weighted(0.97, request).prop_map(|request| RequestOp { request }).boxed()
 }
 
-/// A transaction, nested up to `depth`.
+/// Generates a transaction that is nested at most `depth` levels deep.
 fn txn(depth: u32) -> BoxedStrategy<TxnRequest> {
     let list = move || prop::collection::vec(operation(depth), 0..5);
     (prop::collection::vec(compare(), 0..3), list(), list())

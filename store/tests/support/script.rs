@@ -1,12 +1,12 @@
-//! The language of the golden scripts: one line is one request, applied as one entry or read at
-//! once.
+//! The golden script language. Each line is one request, which is either applied as one entry or
+//! read immediately.
 //!
-//! - `put KEY VALUE [lease=N] [prev] [ignore_value] [ignore_lease]`, `del KEY [END] [prev]`,
-//!   `get KEY [END] [limit= rev= order= target= min_mod= max_mod= min_create= max_create=]
-//!   [keys_only] [count_only]`
-//! - `txn`, then `if TARGET KEY RESULT OPERAND [end=]`, `then`, `else` and operations, nested
-//!   `txn`s, up to `end`
-//! - `batch`, then commands, up to `end`: one entry
+//! - `put KEY VALUE [lease=N] [prev] [ignore_value] [ignore_lease]`, `del KEY [END] [prev]`, `get
+//!   KEY [END] [limit= rev= order= target= min_mod= max_mod= min_create= max_create=] [keys_only]
+//!   [count_only]`
+//! - `txn`, followed by `if TARGET KEY RESULT OPERAND [end=]`, `then`, `else`, operations and
+//!   nested `txn`s, up to `end`
+//! - `batch`, followed by commands up to `end`, which are applied as one entry
 //! - `compact REV`, `step [ROWS]`, `grant ID TTL`, `revoke ID`, `checkpoint ID SECONDS`, `alarm
 //!   ACTION [KIND] [MEMBER]`
 //! - `leases`, `events FROM [TO] [revisions=]`, `hashkv [REV]`, `value KEY REV`, `stream KEY [END]
@@ -14,10 +14,12 @@
 //! - `auth-on`, `auth-off`, `token NAME`, `user-add NAME [nopassword]`, `user-delete NAME`,
 //!   `user-password NAME [HASH]`, `user-grant NAME ROLE`, `user-revoke NAME ROLE`, `role-add ROLE`,
 //!   `role-delete ROLE`, `role-grant ROLE KIND KEY [END]`, `role-revoke ROLE KEY [END]`, `users`
-//! - `flush`, `restart`, `crash` (loses what was not flushed; entries since then are applied again)
+//! - `flush`, `restart`, `crash` (discards unflushed writes and replays the lost entries)
 //!
-//! The tag `[unchecked]` passes by the door's checks. `fence=TERM` fences a command, `as=NAME` is
-//! who asks (at the auth revision of now, or at `auth_rev=N`). A refusal is printed as `error: …`.
+//!
+//! The tag `[unchecked]` skips request validation. `fence=TERM` fences a command to a term.
+//! `as=NAME` sets the calling user, at the current auth revision or at `auth_rev=N`. A rejected
+//! request prints `error: …`.
 
 use std::error::Error;
 use std::fmt::Write as _;
@@ -39,7 +41,7 @@ use super::session::{Session, open};
 
 type Out = Result<String, Box<dyn Error>>;
 
-/// What the lines up to the next `end` belong to.
+/// A block that collects the following lines until its `end`.
 enum OpenBlock {
     /// A transaction, and whether operations go to its failure branch.
     Txn(TxnRequest, bool),
@@ -52,19 +54,19 @@ pub struct Runner {
     session: Session,
     memory: Option<Memory>,
     open: Vec<OpenBlock>,
-    /// Entries since the last flush: applied again after a crash.
+    /// The entries since the last flush, which are replayed after a crash.
     unflushed: Vec<(store::LogId, Batch)>,
     header: CommandHeader,
 }
 
 impl Runner {
-    /// A runner over a store in memory, which can crash.
+    /// Creates a runner on an in-memory store, which supports `crash`.
     pub fn in_memory() -> Self {
         let memory = Memory::new();
         Self { memory: Some(memory.clone()), ..Self::on(Arc::new(memory)) }
     }
 
-    /// A runner over a store on any engine.
+    /// Creates a runner on a store with the given engine.
     pub fn on(engine: Arc<dyn Engine>) -> Self {
         Self {
             session: Session::new(engine),
@@ -147,7 +149,7 @@ impl Runner {
         }
     }
 
-    /// Adds an operation to what is open, or applies it.
+    /// Adds a request to the open block, or applies it if no block is open.
     fn write(&mut self, request: Request, checked: bool) -> Out {
         match self.open.last_mut() {
             Some(OpenBlock::Txn(txn, failure)) => {
@@ -263,7 +265,8 @@ impl Runner {
         Ok(String::new())
     }
 
-    /// Loses what was not flushed; the log has it, and the same bytes come of it.
+    /// Discards unflushed writes, replays the lost entries, and asserts that the state is
+    /// unchanged.
     fn crash(&mut self) -> Out {
         let memory = self.memory.as_ref().ok_or("only memory crashes")?;
         let before = self.session.store.applied();
@@ -285,7 +288,8 @@ impl goldenscript::Runner for Runner {
         self.line(command, context)
     }
 
-    /// Each script ends by asking whether a restart and a compaction of the twin would be noticed.
+    /// Checks at the end of each script that neither a restart nor physical compaction changes the
+    /// visible contents, and that they match the twin store.
     fn end_script(&mut self) -> Result<(), Box<dyn Error>> {
         let before = contents(&self.session.store);
         self.session.reopen();

@@ -1,4 +1,4 @@
-//! The words of golden scripts about users: requests, and how users and roles look.
+//! The auth commands of the golden scripts, and the output format of users and roles.
 
 use std::error::Error;
 use std::fmt::Write as _;
@@ -10,7 +10,7 @@ use proto::etcdserverpb as pb;
 use proto::log::command::Request;
 use store::Reader;
 
-/// base64 of "hash": no hash, but none is compared here.
+/// A placeholder password hash (base64 of "hash"). These tests never verify a password.
 const HASH: &str = "aGFzaA==";
 
 type Args<'a, 'b> = &'a mut ArgumentConsumer<'b>;
@@ -19,7 +19,7 @@ fn text(args: Args<'_, '_>, what: &str) -> Result<String, Box<dyn Error>> {
     Ok(args.next_pos().ok_or_else(|| format!("no {what}"))?.to_owned())
 }
 
-/// The request of a word about users; `None` for another word.
+/// Parses an auth command into a request. Returns `None` for any other command.
 pub fn request(name: &str, args: Args<'_, '_>) -> Result<Option<Request>, Box<dyn Error>> {
     Ok(Some(match name {
         "auth-on" => Request::AuthEnable(pb::AuthEnableRequest {}),
@@ -86,7 +86,7 @@ fn role_grant(args: Args<'_, '_>) -> Result<Request, Box<dyn Error>> {
     Ok(Request::AuthRoleGrantPermission(request))
 }
 
-/// Users and roles, one a line; nothing in a store that never had any.
+/// Formats the users and roles, one per line. The result is empty if the store never had any.
 pub fn users(reader: &Reader) -> String {
     let auth = reader.auth();
     let mut out = String::new();

@@ -1,7 +1,7 @@
-//! How answers of the store look in golden scripts.
+//! Formats the store's responses for golden scripts.
 //!
-//! A key-value is `key=value [create_revision mod_revision vVERSION]`, with its lease if it has
-//! one.
+//! A key-value is printed as `key=value [create_revision mod_revision vVERSION]`, followed by its
+//! lease if it has one.
 
 use std::fmt::Write as _;
 
@@ -10,7 +10,7 @@ use proto::spliced::response_op;
 use proto::spliced::{EncodedKeyValue, RangeResponse, TxnResponse};
 use store::{EventKind, LeaseId, LeaseInfo, Outcome, Reader, Response, RevisionEvents, Store};
 
-/// What readers can see of the present.
+/// Formats the current leases, users, roles and keys, as readers see them.
 pub fn contents(store: &Store) -> String {
     let reader = store.reader();
     let all = RangeRequest { key: "\0".into(), range_end: "\0".into(), ..Default::default() };

@@ -1,4 +1,4 @@
-//! The words of the golden scripts: from a line's arguments to a request.
+//! Parses the arguments of golden script commands into requests.
 
 use std::error::Error;
 

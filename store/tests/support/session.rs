@@ -1,7 +1,8 @@
-//! A store under test and its twin: the same entries go to both, but only the first builds answers.
+//! A store under test and its twin. Both apply the same entries, but only the first builds full
+//! responses.
 //!
-//! Invariant checked after each entry: outcomes agree except for answers, digests are equal; and on
-//! request that a store reopened from the same rows is the same store.
+//! Invariant checked after each entry: the digests are equal, and the outcomes agree apart from the
+//! response contents. `reopen` also checks that a restart preserves the applied state.
 
 use std::sync::Arc;
 
@@ -13,20 +14,20 @@ use store::{
     StoreOptions,
 };
 
-/// See the module's page.
+/// A store under test, paired with an in-memory twin that applies the same entries.
 pub struct Session {
     /// The engine under test.
     pub engine: Arc<dyn Engine>,
-    /// The store that builds answers.
+    /// The store under test, which builds full responses.
     pub store: Store,
-    /// The store that does not, always in memory.
+    /// The in-memory twin, which skips building responses.
     pub twin: Store,
     /// The next entry's position.
     pub next: LogId,
 }
 
 impl Session {
-    /// A fresh store on an empty engine.
+    /// Creates a session on an empty engine.
     pub fn new(engine: Arc<dyn Engine>) -> Self {
         let store = open(engine.clone());
         let twin = open(Arc::new(Memory::new()));
@@ -39,7 +40,7 @@ impl Session {
         self.apply_commands(requests.into_iter().map(command).collect())
     }
 
-    /// Applies one entry with one request in a given header.
+    /// Applies one entry with a single request and the given header.
     pub fn apply_with(&mut self, header: CommandHeader, request: Request) -> AppliedBatch {
         self.apply_commands(vec![Command { header: Some(header), request: Some(request) }])
     }
@@ -61,22 +62,22 @@ impl Session {
         applied
     }
 
-    /// Applies one request and gives its outcome.
+    /// Applies one request and returns its outcome.
     pub fn one(&mut self, request: Request) -> Outcome {
         self.apply(vec![request]).outcomes.pop().expect("one command has one outcome")
     }
 
-    /// The reader of the store under test.
+    /// Returns a reader of the store under test.
     pub fn reader(&self) -> Reader {
         self.store.reader()
     }
 
-    /// One bounded step of the physical compaction, on the store under test only.
+    /// Runs one bounded step of physical compaction, on the store under test only.
     pub fn compact_step(&mut self, rows_max: usize) -> CompactProgress {
         self.store.compact_step(rows_max).expect("the engine works")
     }
 
-    /// Opens the store again from its engine, which nothing may notice.
+    /// Reopens the store from its engine, and asserts that the applied state is unchanged.
     pub fn reopen(&mut self) {
         let before = self.store.applied();
         self.store = open(self.engine.clone());
@@ -89,7 +90,7 @@ pub fn open(engine: Arc<dyn Engine>) -> Store {
     Store::open(engine, StoreOptions::default()).expect("the engine holds a store")
 }
 
-/// What every member must agree on.
+/// Returns the parts of an outcome that must be equal on every member.
 fn without_answers(outcome: &Outcome) -> (i64, Result<String, String>) {
     let shape = |response: &Response| match response {
         Response::Put(_) => "put".to_owned(),

@@ -1,8 +1,8 @@
-//! An entry of etcd's log as a command of ours.
+//! Converts an entry of etcd's log into an Engram command.
 //!
-//! Invariant: changes of keys, leases, alarms, users and roles are imported whole, with their user
-//! and auth revision. Entries about etcd's members and versions are skipped: the new cluster has
-//! its own members.
+//! Invariant: changes to keys, leases, alarms, users and roles are imported in full, with their
+//! user and auth revision. Entries about etcd's members and versions are skipped, because the new
+//! cluster has its own members.
 
 use prost::Message as _;
 use proto::etcdserverpb::{InternalRaftRequest, LeaseGrantRequest};
@@ -12,13 +12,15 @@ use proto::log::{Command, CommandHeader};
 use crate::error::WalError;
 use crate::record::{WalEntry, entry_kind};
 
-/// The least a lease lives. *Units*: seconds. Compat: etcd raises what is less when it applies; the
-/// figure follows from its election timeout, and this one from the default of that.
+/// The minimum TTL of a lease. *Units*: seconds. Compat: etcd raises a shorter TTL when it applies
+/// the grant. Its minimum depends on the election timeout, and this value matches the default
+/// timeout.
 const LEASE_TTL_MIN_S: i64 = 2;
 
-/// `None`: the entry changes nothing that is kept here.
+/// Converts a log entry into a command. Returns `None` if the entry changes nothing that Engram
+/// imports.
 ///
-/// *Errors*: a request that etcd 3.7 does not know.
+/// *Errors*: the entry holds a request that etcd 3.7 does not define.
 pub fn command(entry: &WalEntry) -> Result<Option<Command>, WalError> {
     match entry.kind {
         entry_kind::NORMAL if entry.data.is_empty() => return Ok(None),
@@ -48,7 +50,8 @@ fn odd(entry: &WalEntry, what: &str) -> WalError {
     WalError::Entries(format!("entry {} {what}", entry.index))
 }
 
-/// Compat: in etcd's order, where a request names several.
+/// Returns the state change in a request. Compat: if several fields are set, they are checked in
+/// the same order as in etcd.
 fn change(request: &InternalRaftRequest) -> Option<Request> {
     let InternalRaftRequest {
         put,

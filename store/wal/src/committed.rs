@@ -1,4 +1,4 @@
-//! How many entries of a log a restarted etcd would apply.
+//! Determines how many entries of a log a restarted etcd would apply.
 //!
 //! Invariant: entries known to be committed count. Later entries count only if this member is the
 //! sole voter: on restart it commits its whole log, and it may have acknowledged all of it. With
@@ -16,10 +16,11 @@ const ADD_VOTER: i32 = 0;
 const REMOVE: i32 = 1;
 const ADD_LEARNER: i32 = 3;
 
-/// How many of the `entries` after `applied` are committed, for the member `node_id`. `voters` are
-/// those of the database.
+/// Returns how many of the `entries` after `applied` are committed for the member `node_id`.
+/// `voters` are the voters recorded in the database.
 ///
-/// *Errors*: a change of the membership cannot be read; more is said to be committed than there is.
+/// *Errors*: a membership change cannot be decoded, the commit index is beyond the end of the log,
+/// or an entry has an impossible term.
 pub fn committed(
     entries: &[WalEntry],
     applied: u64,
@@ -37,12 +38,12 @@ pub fn committed(
     }
     for (place, entry) in entries.iter().enumerate() {
         let alone = voters.iter().eq([&node_id]);
-        // The changes that found a cluster take effect before any member votes.
+        // The membership changes that bootstrap a cluster take effect before any member votes.
         let founds = voters.is_empty() && entry.kind == entry_kind::CONF_CHANGE;
         if entry.index > hard_state.commit && !alone && !founds {
             return Ok(place);
         }
-        // Order: a sole voter keeps its term before it writes an entry of it.
+        // Order: a sole voter persists a new term before it writes an entry in that term.
         if alone && entry.term > hard_state.term {
             return Err(WalError::Entries(format!(
                 "entry {} has term {}, which the member never reached",
@@ -54,7 +55,7 @@ pub fn committed(
     Ok(entries.len())
 }
 
-/// Whether one of the entries changes the membership of `node_id`.
+/// Returns whether any of the entries is a membership change for `node_id`.
 #[must_use]
 pub fn names(entries: &[WalEntry], node_id: u64) -> bool {
     let changes = entries.iter().filter(|entry| entry.kind == entry_kind::CONF_CHANGE);

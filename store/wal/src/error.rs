@@ -1,6 +1,6 @@
-//! Errors of etcd's log, with their positions.
+//! Errors from reading etcd's write-ahead log.
 
-/// Why a log is not read.
+/// The reason why an etcd log cannot be read.
 #[derive(Debug, thiserror::Error)]
 pub enum WalError {
     /// Reading a file failed.
@@ -11,14 +11,14 @@ pub enum WalError {
         /// The operating system's error.
         error: std::io::Error,
     },
-    /// A record is not what it was written as. A retry never helps.
+    /// A record is corrupt. Retrying does not help.
     #[error("{file} at {offset}: {what}")]
     Record {
         /// The file's name.
         file: String,
-        /// Where the record begins. *Units*: bytes.
+        /// The file offset of the record. *Units*: bytes.
         offset: u64,
-        /// What is wrong with it.
+        /// A description of the corruption.
         what: String,
     },
     /// The files do not belong together, or some are missing.

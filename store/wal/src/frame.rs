@@ -1,13 +1,14 @@
-//! Records in a file, and the chain of checksums over their data.
+//! Reads the records of one log file and verifies the rolling checksum over their data.
 //!
 //! ```text
 //! frame   length u56 and padding u8, little endian | the record | padding to eight bytes
-//! padding the high bit is set when there is any; the three lowest count its bytes
-//! end     a length of 0: the file is written ahead with zeros
+//! padding the high bit is set if there is padding; the low three bits are its length
+//! end     a length of 0, because the file is preallocated with zeros
 //! ```
 //!
-//! Compat: a last record that was torn is the log's end, in the last file alone: it is cut off, or
-//! it does not fit its checksum and one of its sectors is all zeros. Everything else is damage.
+//! Compat: a torn record is accepted as the end of the log, but only in the last file. A record is
+//! torn if it is truncated, or if its checksum fails and one of its sectors is all zeros. Anything
+//! else is corruption.
 
 use std::io::{ErrorKind, Read};
 
@@ -16,31 +17,33 @@ use prost::Message as _;
 
 use crate::record::{Record, record_kind as kind};
 
-/// What a disk writes as one. *Units*: bytes. Source: etcd.
+/// The size of a disk sector, which is written atomically. *Units*: bytes. Source: etcd.
 const SECTOR_BYTES: u64 = 512;
 
-/// *Units*: bytes.
+/// The size of a frame's length field. *Units*: bytes.
 const LENGTH_BYTES: u64 = 8;
 
-/// How a file goes on.
+/// The result of reading the next frame of a file.
 pub(crate) enum Next {
-    /// A record whose data fits the chain.
+    /// A record with a valid checksum.
     Record(Record),
-    /// Nothing more was written.
+    /// The end of the written part of the file.
     End,
-    /// A torn record: the log's end in the last file, damage in any other.
+    /// A torn record. It marks the end of the log in the last file, and is corruption in any other
+    /// file.
     Torn(String),
 }
 
-/// Why a record is not read.
+/// The reason why a record cannot be read.
 pub(crate) enum FrameError {
     /// Reading failed.
     Io(std::io::Error),
-    /// It is damaged.
+    /// The record is corrupt.
     Damaged(String),
 }
 
-/// Reads one file's records; the checksum comes from the file before and goes on to the next.
+/// Reads the records of one file. The rolling checksum continues from the previous file into the
+/// next.
 pub(crate) struct Frames<R> {
     content: R,
     bytes: u64,
@@ -49,17 +52,17 @@ pub(crate) struct Frames<R> {
 }
 
 impl<R: Read> Frames<R> {
-    /// A file of so many bytes, from its beginning.
+    /// Creates a reader at the start of a file that is `bytes` long.
     pub(crate) fn new(content: R, bytes: u64, is_last: bool) -> Self {
         Self { content, bytes, offset: 0, is_last }
     }
 
-    /// Where the next record begins. *Units*: bytes.
+    /// Returns the file offset of the next record. *Units*: bytes.
     pub(crate) fn offset(&self) -> u64 {
         self.offset
     }
 
-    /// Reads the next record and moves the chain's checksum on.
+    /// Reads the next record and advances the rolling checksum.
     pub(crate) fn next(&mut self, crc: &mut u32) -> Result<Next, FrameError> {
         let mut length = [0; 8];
         match self.fill(&mut length)? {
@@ -99,8 +102,8 @@ impl<R: Read> Frames<R> {
         }
     }
 
-    /// The end of what was written. A sector is written whole or not at all: what follows in the
-    /// same one shows that the length was something else once.
+    /// Verifies that a zero length is the true end of the data. Sectors are written atomically, so
+    /// non-zero bytes later in the same sector mean that the length was overwritten.
     fn end(&mut self) -> Result<Next, FrameError> {
         let rest = (SECTOR_BYTES - (self.offset + LENGTH_BYTES) % SECTOR_BYTES) % SECTOR_BYTES;
         let mut rest = vec![0; usize::try_from(rest).expect("less than a sector")];
@@ -111,7 +114,7 @@ impl<R: Read> Frames<R> {
         }
     }
 
-    /// Reads until the buffer is full or the file ends; how many bytes there were.
+    /// Reads until the buffer is full or the file ends, and returns the number of bytes read.
     fn fill(&mut self, buffer: &mut [u8]) -> Result<usize, FrameError> {
         let mut filled = 0;
         while filled < buffer.len() {
@@ -126,11 +129,11 @@ impl<R: Read> Frames<R> {
     }
 }
 
-/// Decodes a record and checks it against the chain.
+/// Decodes a record and verifies it against the rolling checksum.
 fn open(bytes: Bytes, crc: u32) -> Result<Record, String> {
     let record = Record::decode(bytes).map_err(|error| format!("no record: {error}"))?;
     if record.kind == kind::CHECKSUM {
-        // Compat: a file that is read first has nothing before it to compare with.
+        // Compat: the first file that is read has no previous checksum to compare with.
         if crc != 0 && record.crc != crc {
             return Err("the file does not continue the previous one".to_owned());
         }
@@ -142,7 +145,8 @@ fn open(bytes: Bytes, crc: u32) -> Result<Record, String> {
     }
 }
 
-/// Whether the part of the bytes in some sector of the disk is all zeros: it was never written.
+/// Returns whether the part of `bytes` in any one disk sector is all zeros, which means that the
+/// sector was never written.
 fn has_empty_sector(bytes: &[u8], offset: u64) -> bool {
     let to_boundary = SECTOR_BYTES - offset % SECTOR_BYTES;
     let first = usize::try_from(to_boundary).expect("at most a sector").min(bytes.len());

@@ -1,10 +1,10 @@
 //! The fuzzing entry point: no input may cause a panic.
 //!
-//! An input's first byte says what the rest is: the bytes of one file, or records that are sealed
-//! here into files, since no fuzzer guesses a chain of checksums.
+//! The first input byte selects how the rest is used: as the raw bytes of one file, or as records
+//! that are framed and checksummed here, because a fuzzer cannot guess a rolling checksum.
 //!
 //! ```text
-//! records  kind u8, length u16, data; again and again; the kind 255 begins the next file
+//! records  kind u8, length u16, data; repeated; kind 255 starts the next file
 //! ```
 
 use std::io::Cursor;
@@ -15,10 +15,10 @@ use crate::seal::seal;
 use crate::segment::{Segment, SegmentName};
 use crate::{command, committed, entries, names, survey};
 
-/// Among the kinds of records.
+/// The pseudo record kind that starts the next file.
 const NEXT_FILE: u8 = 255;
 
-/// Does with the bytes whatever this room can do with a log.
+/// Runs every log operation of this crate on the fuzzer's input.
 pub fn fuzz_read(data: &[u8]) {
     let Some((how, rest)) = data.split_first() else { return };
     let contents = match how % 2 {
@@ -52,7 +52,7 @@ fn segment((content, sequence): (Vec<u8>, u64)) -> Segment<Cursor<Vec<u8>>> {
     }
 }
 
-/// The files of these records.
+/// Builds valid log files from the records encoded in the fuzzer's input.
 fn sealed(mut rest: &[u8]) -> Vec<Vec<u8>> {
     let (mut files, mut records, mut crc) = (Vec::new(), Vec::new(), 0);
     while let [kind, low, high, more @ ..] = rest {

@@ -1,14 +1,15 @@
-//! etcd's Raft log on disk: its files read, and its entries as commands of ours.
+//! Reads etcd's on-disk Raft log (WAL) and converts its entries into Engram commands.
 //!
-//! - [`survey`] reads every record of the files once, checks the chain, and says how far it goes;
-//! - [`entries`] reads what comes after a database's last entry;
-//! - [`committed`] says how many of those a restarted etcd would apply;
-//! - [`command`] makes of an entry what our own apply path takes.
+//! - [`survey`] reads every record once, verifies the checksums, and summarizes the log;
+//! - [`entries`] reads the entries after the last entry applied to a database;
+//! - [`committed`] returns how many of those entries a restarted etcd would apply;
+//! - [`command`] converts an entry into a command that Engram can apply.
 //!
-//! Invariants: damage causes an error, never a panic; as in etcd, a torn end of the last file is
-//! allowed; memory is bounded by the length of the files.
 //!
-//! Must not know: folders, etcd's database, our own log.
+//! Invariants: corruption causes an error, never a panic; as in etcd, a torn end of the last file
+//! is allowed; memory use is bounded by the size of the files.
+//!
+//! Must not know: directories, etcd's database, Engram's own log.
 
 mod command;
 mod committed;

@@ -1,36 +1,36 @@
-//! The messages of a log.
+//! The protobuf messages in etcd's write-ahead log.
 //!
 //! *Source*: the published schemas of etcd's `walpb` and raft's `raftpb`.
 
 use bytes::Bytes;
 
-/// `walpb.Record`.
+/// One record of a log file (`walpb.Record`).
 #[derive(Clone, PartialEq, prost::Message)]
 pub(crate) struct Record {
     #[prost(int64, tag = "1")]
     pub(crate) kind: i64,
-    /// The checksum of the data of all records up to this one.
+    /// The rolling checksum over the data of all records up to and including this record.
     #[prost(uint32, tag = "2")]
     pub(crate) crc: u32,
     #[prost(bytes = "bytes", tag = "3")]
     pub(crate) data: Bytes,
 }
 
-/// What a record holds.
+/// The types of log record.
 pub mod record_kind {
-    /// Whose log it is.
+    /// The IDs of the member and cluster that own the log.
     pub const METADATA: i64 = 1;
-    /// An entry.
+    /// A Raft log entry.
     pub const ENTRY: i64 = 2;
-    /// What the member knew of terms and of what is committed.
+    /// The Raft hard state: term, vote and commit index.
     pub const STATE: i64 = 3;
-    /// The checksum of the file before.
+    /// The rolling checksum at the end of the previous file.
     pub const CHECKSUM: i64 = 4;
-    /// A mark: the database had everything up to here.
+    /// A snapshot marker: the database contained all entries up to its index.
     pub const SNAPSHOT: i64 = 5;
 }
 
-/// `etcdserverpb.Metadata`: whose log it is.
+/// The IDs of the member and cluster that own the log (`etcdserverpb.Metadata`).
 #[derive(Clone, Copy, PartialEq, Eq, prost::Message)]
 pub(crate) struct Metadata {
     #[prost(uint64, tag = "1")]
@@ -39,63 +39,64 @@ pub(crate) struct Metadata {
     pub(crate) cluster_id: u64,
 }
 
-/// `raftpb.Entry`.
+/// A Raft log entry (`raftpb.Entry`).
 #[derive(Clone, PartialEq, Eq, prost::Message)]
 pub struct WalEntry {
-    /// One of [`entry_kind`].
+    /// The entry type, one of [`entry_kind`].
     #[prost(int32, tag = "1")]
     pub kind: i32,
-    /// The term of the leader that wrote it.
+    /// The term of the leader that wrote the entry.
     #[prost(uint64, tag = "2")]
     pub term: u64,
-    /// Its place in the log.
+    /// The index of the entry in the log.
     #[prost(uint64, tag = "3")]
     pub index: u64,
-    /// The request; empty in the first entry of a term.
+    /// The encoded request, which is empty in the first entry of a term.
     #[prost(bytes = "bytes", tag = "4")]
     pub data: Bytes,
 }
 
-/// What an entry carries.
+/// The types of Raft log entry.
 pub mod entry_kind {
-    /// A request.
+    /// An ordinary request.
     pub const NORMAL: i32 = 0;
-    /// A change of the membership.
+    /// A membership change.
     pub const CONF_CHANGE: i32 = 1;
 }
 
-/// `raftpb.HardState`.
+/// The persistent Raft state of a member (`raftpb.HardState`).
 #[derive(Clone, Copy, PartialEq, Eq, prost::Message)]
 pub struct HardState {
-    /// The latest term that was seen.
+    /// The latest term that the member has seen.
     #[prost(uint64, tag = "1")]
     pub term: u64,
-    /// The member voted for in that term.
+    /// The member that this member voted for in that term.
     #[prost(uint64, tag = "2")]
     pub vote: u64,
-    /// Entries up to it were known to be committed.
+    /// The highest index known to be committed.
     #[prost(uint64, tag = "3")]
     pub commit: u64,
 }
 
-/// `walpb.Snapshot`: the database had everything up to here.
+/// A snapshot marker (`walpb.Snapshot`): the database contained all entries up to its index.
 #[derive(Clone, Copy, PartialEq, Eq, prost::Message)]
 pub struct SnapshotMark {
-    /// The last entry in it.
+    /// The index of the last entry in the snapshot.
     #[prost(uint64, tag = "1")]
     pub index: u64,
-    /// Its term.
+    /// The term of the last entry in the snapshot.
     #[prost(uint64, tag = "2")]
     pub term: u64,
 }
 
-/// `raftpb.ConfChange`.
+/// A membership change (`raftpb.ConfChange`).
 #[derive(Clone, Copy, PartialEq, Eq, prost::Message)]
 pub struct ConfChange {
-    /// 0 adds a voter, or makes a learner one; 1 removes; 2 updates; 3 adds a learner.
+    /// The type of change: 0 adds a voter or promotes a learner, 1 removes a member, 2 updates a
+    /// member, and 3 adds a learner.
     #[prost(int32, tag = "2")]
     pub kind: i32,
-    /// The member concerned.
+    /// The ID of the affected member.
     #[prost(uint64, tag = "3")]
     pub node_id: u64,
 }

@@ -1,13 +1,13 @@
-//! Records in the form in which etcd writes them: for tests, and for fuzzers, which cannot guess a
-//! chain of checksums.
+//! Writes records in etcd's file format. Used by tests, and by fuzzers, which cannot guess a
+//! rolling checksum.
 
 use bytes::Bytes;
 use prost::Message as _;
 
 use crate::record::{Record, record_kind};
 
-/// A file of these records, kind and data. The checksum goes on from file to file; a file begins
-/// with a record of the kind `CHECKSUM`, which has no data.
+/// Encodes records, each given as kind and data, as one log file. `crc` carries the rolling
+/// checksum from file to file. A file starts with a `CHECKSUM` record, which has no data.
 #[must_use]
 pub fn seal(crc: &mut u32, records: &[(i64, Bytes)]) -> Vec<u8> {
     let mut file = Vec::new();

@@ -1,7 +1,7 @@
-//! The files of a log, and their names.
+//! The segment files of a log, and their names.
 //!
 //! ```text
-//! <number of the file, 16 hexadecimal digits>-<index of its first entry, the same>.wal
+//! <sequence number, 16 hex digits>-<index of the first entry, 16 hex digits>.wal
 //! ```
 
 use crate::error::WalError;
@@ -9,9 +9,9 @@ use crate::error::WalError;
 /// A parsed file name.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct SegmentName {
-    /// Its number; the next file has the next one.
+    /// The sequence number of the file, which increases by one with each file.
     pub sequence: u64,
-    /// Entries with lower indexes lie in the files before it.
+    /// The index of the file's first entry. Entries with lower indexes are in earlier files.
     pub first_index: u64,
 }
 
@@ -31,13 +31,13 @@ impl SegmentName {
 /// One file of a log.
 #[derive(Debug)]
 pub struct Segment<S> {
-    /// As it is shown in errors.
+    /// The file name to use in error messages.
     pub shown: String,
-    /// Its parsed name.
+    /// The parsed file name.
     pub name: SegmentName,
-    /// Its length. *Units*: bytes.
+    /// The length of the file. *Units*: bytes.
     pub bytes: u64,
-    /// What is in it.
+    /// A reader of the file's contents.
     pub content: S,
 }
 

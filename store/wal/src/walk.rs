@@ -1,8 +1,9 @@
-//! Every record of a log's files, in order.
+//! Iterates over all records of a log's files, in order.
 //!
-//! Invariants: all files belong to one member; the chain of checksums holds from file to file; the
-//! entries kept follow each other without a gap and terms never fall; an entry with a repeated
-//! index (from a new leader) replaces all entries from that index on, but never an applied one.
+//! Invariants: all files belong to one member, and the rolling checksum continues from file to
+//! file. The returned entries have consecutive indexes and non-decreasing terms. An entry with a
+//! repeated index (from a new leader) replaces all entries from that index on, but never an applied
+//! entry.
 
 use std::io::{BufReader, Read, Seek};
 
@@ -14,43 +15,44 @@ use crate::frame::{FrameError, Frames, Next};
 use crate::record::{HardState, Metadata, Record, SnapshotMark, WalEntry, record_kind as kind};
 use crate::segment::{Segment, order};
 
-/// *Units*: bytes.
+/// The size of the read buffer. *Units*: bytes.
 const READ_BYTES: usize = 1 << 20;
 
 /// A summary of the whole log.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Survey {
-    /// Whose log it is.
+    /// The ID of the member that wrote the log.
     pub node_id: u64,
-    /// Of which cluster.
+    /// The ID of the member's cluster.
     pub cluster_id: u64,
-    /// The last one that was written.
+    /// The last hard state in the log.
     pub hard_state: HardState,
-    /// The newest mark at or below the hard state's commit; none: the log begins with entry 1.
+    /// The newest snapshot marker at or below the commit index. `None` means that the log starts at
+    /// entry 1.
     pub snapshot: Option<SnapshotMark>,
-    /// Where a crash tore the end, if it did.
+    /// The torn write at the end of the log, if a crash left one.
     pub torn: Option<TornWrite>,
 }
 
 /// A last write that was never finished, so it was never acknowledged.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct TornWrite {
-    /// The file.
+    /// The name of the file.
     pub file: String,
-    /// Where the record begins. *Units*: bytes.
+    /// The file offset of the torn record. *Units*: bytes.
     pub offset: u64,
-    /// How it is known.
+    /// A description of how the torn write was detected.
     pub what: String,
 }
 
-/// Entries after a database's last one.
+/// The log entries after the last entry applied to a database.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Tail {
-    /// In order, the first of them right after what was asked for.
+    /// The entries in order, starting right after the requested index.
     pub entries: Vec<WalEntry>,
-    /// The term of the entry that was asked for, if the files still have it.
+    /// The term of the entry at the requested index, if the files still contain it.
     pub term_before: Option<u64>,
-    /// The index of the log's last entry; 0: it has none.
+    /// The index of the log's last entry, or 0 if it has none.
     pub last_index: u64,
 }
 
@@ -85,14 +87,15 @@ pub fn survey<S: Read + Seek>(segments: &mut [Segment<S>]) -> Result<Survey, Wal
         return Err(WalError::Files("the log has no member id".to_owned()));
     };
     (survey.node_id, survey.cluster_id) = (metadata.node_id, metadata.cluster_id);
-    // Compat: a mark above the commit is of a snapshot that was never finished.
+    // Compat: a marker above the commit index belongs to a snapshot that was never completed.
     let commit = survey.hard_state.commit;
     survey.snapshot = marks.into_iter().rfind(|mark| mark.index <= commit && mark.index > 0);
     Ok(survey)
 }
 
 impl Survey {
-    /// A record's kind is in no checksum: what a member never writes shows that it was altered.
+    /// Records a hard state. No checksum covers a record's kind, so a decreasing term, which a
+    /// member never writes, is treated as corruption.
     fn take(&mut self, state: HardState, entry_term: u64) -> Result<(), String> {
         if state.term < self.hard_state.term || state.term < entry_term {
             let term = state.term;
@@ -103,9 +106,9 @@ impl Survey {
     }
 }
 
-/// Reads the entries after `after`.
+/// Reads the entries after index `after`.
 ///
-/// *Errors*: as [`survey`]; entries are missing or contradict each other.
+/// *Errors*: the same as [`survey`], and entries that are missing or contradict each other.
 pub fn entries<S: Read + Seek>(segments: &mut [Segment<S>], after: u64) -> Result<Tail, WalError> {
     let mut tail = Tail::default();
     walk(segments, &mut |record| match record.kind {
@@ -143,7 +146,7 @@ impl Tail {
     }
 }
 
-/// Visits every record; where the end is torn, if it is.
+/// Visits every record, and returns the torn write at the end of the log, if any.
 fn walk<S: Read + Seek>(
     segments: &mut [Segment<S>],
     visit: &mut dyn FnMut(Record) -> Result<(), String>,

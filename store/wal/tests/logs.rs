@@ -1,4 +1,4 @@
-//! Whole logs: what is read of them, and what is made of damage.
+//! Tests reading whole etcd logs, both intact and corrupt.
 
 extern crate engram_etcd_wal as etcd_wal;
 
@@ -26,7 +26,7 @@ fn mark(index: u64) -> (i64, Bytes) {
     (record_kind::SNAPSHOT, SnapshotMark { index, term: 1 }.encode_to_vec().into())
 }
 
-/// How each file begins: the checksum before it, and whose it is.
+/// Returns the records that start each file: the previous checksum, and the member and cluster IDs.
 fn head() -> [(i64, Bytes); 2] {
     let metadata = Bytes::from_static(&[8, 9, 16, 77]);
     [(record_kind::CHECKSUM, Bytes::new()), (record_kind::METADATA, metadata)]
@@ -36,7 +36,8 @@ fn file(crc: &mut u32, records: &[(i64, Bytes)]) -> Vec<u8> {
     seal(crc, &[&head()[..], records].concat())
 }
 
-/// Two files: five entries, the fourth and fifth of which a later leader replaced, then one more.
+/// Returns a log of two files. It has five entries, of which a later leader replaced the fourth and
+/// fifth, and then a sixth.
 fn log() -> Vec<Vec<u8>> {
     let mut crc = 0;
     let first = [
@@ -84,7 +85,7 @@ fn a_later_leader_replaces_what_an_earlier_one_wrote() {
     assert_eq!((tail.term_before, tail.last_index), (Some(1), 6));
     assert_eq!((survey.node_id, survey.cluster_id, survey.torn), (9, 77, None));
     assert_eq!(survey.hard_state, HardState { term: 2, vote: 9, commit: 3 });
-    // The mark at 4 is above the commit: its snapshot was never finished.
+    // The marker at index 4 is above the commit index, so its snapshot was never completed.
     assert_eq!(survey.snapshot.map(|mark| mark.index), Some(2));
 }
 
@@ -127,7 +128,7 @@ fn a_cut_in_the_middle_is_damage() {
         let cut = [files[0][..length].to_vec(), files[1].clone()];
         match read(&cut, 0) {
             Err(_) => {}
-            // Nothing at all before the second file: it begins a log of its own, with entry 5.
+            // Even an empty first file must fail, because the log would then start at entry 5.
             Ok((_, tail)) => panic!("cut at {length}: {tail:?}"),
         }
         taken += 1;
@@ -145,7 +146,8 @@ fn a_length_that_was_zeroed_is_damage() {
     assert!(error(&zeroed, 0).contains("overwritten"));
 }
 
-/// Everything that a restarted member would go by.
+/// Returns the entries, commit index and member ID that a restart would use, or `None` if
+/// corruption is detected.
 fn outcome(files: &[Vec<u8>]) -> Option<(Vec<WalEntry>, u64, u64)> {
     let (survey, tail) = read(files, 0).ok()?;
     let commit = survey.hard_state.commit;
@@ -166,7 +168,8 @@ fn no_flipped_bit_goes_unseen() {
                 let mut flipped = files.clone();
                 flipped[number][at] ^= 1 << bit;
                 if let Some(other) = outcome(&flipped) {
-                    // Padding, and the kind of a record that says the same twice.
+                    // Flips in padding, or in the kind of a redundant record, go undetected but
+                    // must not change the result.
                     assert_eq!(other.0, sound.0, "file {number} at {at} bit {bit}");
                     assert_eq!(other.2, sound.2, "file {number} at {at} bit {bit}");
                 }
@@ -188,10 +191,10 @@ fn a_torn_sector_ends_the_last_file_alone() {
     let (survey, tail) = read(&files, 0).expect("a write that was never finished");
     assert_eq!(texts(&tail), [(1, "one"), (2, "two")]);
     assert!(survey.torn.is_some());
-    // With a file after it, it was finished once.
+    // A torn sector is corruption if another file follows, because the write must have completed.
     let third = file(&mut crc, &[entry(4, 1, "four")]);
     assert!(read(&[first.clone(), torn, third], 0).is_err());
-    // Damage that is no empty sector is damage.
+    // Altered bytes that are not an all-zero sector are corruption, even in the last file.
     let mut altered = second;
     altered[1024..1535].fill(b'y');
     assert!(read(&[first, altered], 0).is_err());
@@ -220,11 +223,11 @@ fn gaps_are_named() {
 #[test]
 fn files_of_others_are_refused() {
     let mut other = log();
-    // A file of another log: its chain begins elsewhere.
+    // A file from another log has a different starting checksum.
     let mut crc = 7;
     other[1] = file(&mut crc, &[entry(5, 2, "five")]);
     assert!(error(&other, 0).contains("does not continue"));
-    // The same chain, another member.
+    // The checksum continues correctly, but the file belongs to another member.
     let mut crc = 0;
     let first = file(&mut crc, &[entry(1, 1, "one")]);
     let stranger = [

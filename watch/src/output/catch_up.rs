@@ -1,13 +1,14 @@
-//! One round of catching up for the watchers of a stream that are behind.
+//! One catch-up round for the watchers of a stream that are behind.
 //!
-//! A round takes the watcher that has waited longest and others that are not farther behind, and
-//! submits one scan for all of them. When the scan has finished, the round gives each watcher its
-//! events. Watchers near the published revision are made live *before* the scan, so that new events
-//! are queued for them and a fast writer cannot outrun them.
+//! A round takes the watcher that has waited longest, plus others that are not further behind, and
+//! submits one history scan for all of them. When the scan finishes, the round delivers each
+//! watcher's events. Watchers near the published revision are made live *before* the scan, so that
+//! new events are queued for them and a fast writer cannot outrun them.
 //!
 //! Invariants: a stream has at most one open round. While a round whose watchers were made live is
-//! open, nothing leaves the stream's queue. A round makes about `catch_up_bytes_max` bytes of
-//! responses at most; a watcher that it does not finish stays behind at its first missing revision.
+//! open, nothing leaves the stream's queue. A round produces at most about `catch_up_bytes_max`
+//! bytes of responses. A watcher that it does not finish stays behind at its first missing
+//! revision.
 
 use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
@@ -25,7 +26,7 @@ use crate::scan::{ScanOutcome, ScanResult};
 use crate::stream::StreamState;
 use crate::watcher::{Mode, Serial};
 
-/// How many waiting watchers a round looks at for each that it may serve.
+/// The number of waiting watchers that a round inspects for each watcher that it may serve.
 const LOOKED_AT_PER_SERVED: usize = 4;
 
 /// A watcher that a round serves.
@@ -35,18 +36,18 @@ struct RoundWatcher {
     interest: Arc<Interest>,
     fragment: bool,
     next: Revision,
-    /// The last revision up to which it has everything after the round.
+    /// The revision up to which the watcher has received all events after the round.
     reached: Revision,
-    /// It was given events.
+    /// Whether the round delivered any events to the watcher.
     heard: bool,
 }
 
-/// What a round is about.
+/// The watchers and target revision of a catch-up round.
 struct Round {
     served: Vec<RoundWatcher>,
     /// The published revision when the round began.
     target: Revision,
-    /// The watchers were made live from `target + 1` on.
+    /// Whether the watchers were made live from `target + 1` on.
     joined: bool,
 }
 
@@ -63,8 +64,8 @@ impl OpenRound {
     }
 }
 
-/// Watchers of one interest that stand at one revision, by their places in the round. The first of
-/// them has the round's longest-waiting watcher.
+/// The round's watchers, as indexes into `served`, grouped by interest and next revision. The first
+/// cohort contains the watcher that has waited longest.
 type Cohorts = BTreeMap<(usize, Revision), Vec<usize>>;
 
 impl WatchOutput {
@@ -125,7 +126,8 @@ impl WatchOutput {
             served.extend(RoundWatcher::of(&state, id, next));
         }
         let leader = served.first()?.next;
-        // These watchers lack only what was written during their last round, however much it is.
+        // These watchers lack only the revisions written during their last round. Make them live,
+        // however many revisions that is.
         let resumed = self.scanned_to.take().is_some_and(|scanned_to| leader > scanned_to);
         let joined = resumed || target.0 - leader.0 < span;
         if joined {
@@ -152,7 +154,8 @@ impl WatchOutput {
             let skipped = picks[interest].partition_point(|pick| pick.0 < due);
             let picks = &picks[interest][skipped..];
             let reached = match picks.first() {
-                // The cohort at least keeps the distance that the scan has covered for it.
+                // The byte budget is used up, but the cohort still advances to just before its
+                // first undelivered event.
                 Some(first) if bytes >= shared.limits.catch_up_bytes_max => {
                     Revision(revisions[first.0 as usize].revision.0 - 1)
                 }
@@ -169,8 +172,8 @@ impl WatchOutput {
         Ok(())
     }
 
-    /// Gives the batches to the watchers. Gives the last revision they have then, if it stopped at
-    /// the byte bound.
+    /// Delivers the batches to a cohort's watchers. If the byte limit stops it early, returns the
+    /// last revision that they have received in full.
     fn serve_cohort(
         &mut self,
         round: &mut Round,
@@ -199,7 +202,7 @@ impl WatchOutput {
         let mut registry = self.shared.registry.lock();
         let mut state = self.stream.state.lock();
         let mut demoted = false;
-        // Order: watchers that the scan did not reach lead the next round.
+        // Order: watchers that the scan did not reach go first in the next round.
         let (advanced, waiting): (Vec<_>, Vec<_>) =
             round.served.iter().partition(|one| one.reached >= one.next);
         for one in waiting.into_iter().chain(advanced) {
@@ -218,7 +221,8 @@ impl WatchOutput {
                 true => registry.demote(&self.stream, &mut state, one.id, next),
                 false => watcher.next = next,
             }
-            // One that became live and fell behind during the round is listed already.
+            // A watcher that became live and fell behind again during the round is already in the
+            // list.
             if live || !round.joined {
                 state.behind.push_back((one.id, one.serial));
             }
@@ -260,7 +264,7 @@ impl Round {
     }
 }
 
-/// Which events each interest wants, in order.
+/// Returns, for each interest, the positions of the matching events in order.
 fn picks(interests: &[Arc<Interest>], revisions: &[RevisionEvents]) -> Vec<Vec<Pick>> {
     let mut index = SpanIndex::default();
     for (slot, interest) in interests.iter().enumerate() {

@@ -1,11 +1,10 @@
-//! The answers of one client stream, pulled by the client's own task.
+//! The responses of one client stream, pulled by the client's own task.
 //!
-//! Invariants: what is pulled is handed out before anything else is pulled, so that the order of
-//! the queue and of history reads is the order of the answers. Queue and history take turns, so
-//! that neither starves the other. A client that does not pull costs its bounded queue and nothing
-//! else.
+//! Invariants: all pulled responses are returned before more are pulled, so responses keep the
+//! order of the queue and of history reads. The queue and history take turns, so neither starves
+//! the other. A client that does not read uses only its bounded queue.
 //!
-//! It must not know gRPC: the server fills ids and term into the headers.
+//! This module must not know gRPC: the server fills in the IDs and the term in the headers.
 
 mod catch_up;
 
@@ -27,16 +26,17 @@ use crate::scan::ScanOutcome;
 use crate::stream::{OutputStep, Stream, Turn};
 use catch_up::OpenRound;
 
-/// What an answer may hold besides its events: header, id and flags. *Units*: bytes.
+/// The maximum size of a response without its events: the header, ID and flags. *Units*: bytes.
 const ENVELOPE_BYTES_MAX: usize = 64;
 
-/// Gives the answers of a stream. Dropping it closes the stream.
+/// The response side of a watch stream. Dropping it closes the stream.
 pub struct WatchOutput {
     pub(crate) shared: Arc<SharedHub>,
     pub(crate) stream: Arc<Stream>,
     pub(crate) ready: VecDeque<WatchResponse>,
     pub(crate) round: Option<OpenRound>,
-    /// The target of the last round, if its scan got there and its watchers are still behind.
+    /// The target revision of the last round, if its scan reached that revision and its watchers
+    /// are still behind.
     pub(crate) scanned_to: Option<Revision>,
     turn: Turn,
     failure: Option<Arc<ReadError>>,
@@ -48,16 +48,16 @@ impl WatchOutput {
         Self { shared, stream, ready, round: None, scanned_to: None, turn, failure: None }
     }
 
-    /// The next answer of those that came together with the last one.
+    /// Returns the next response that is already prepared, without waiting.
     pub fn next_ready(&mut self) -> Option<WatchResponse> {
         self.ready.pop_front()
     }
 
-    /// The next answer; waits for one. `None` when history could not be read: see
+    /// Waits for the next response. Returns `None` if history could not be read; see
     /// [`WatchOutput::failure`].
     ///
-    /// *Blocking*: reads only previous values in this task; [`crate::Hub::scan_step`] reads events.
-    /// *Cancellation*: dropping the future loses nothing.
+    /// *Blocking*: only previous values are read in this task; [`crate::Hub::scan_step`] reads the
+    /// events. *Cancellation*: dropping the future loses nothing.
     pub async fn next(&mut self) -> Option<WatchResponse> {
         loop {
             if let Some(answer) = self.ready.pop_front() {
@@ -118,7 +118,8 @@ impl WatchOutput {
         };
     }
 
-    /// Why [`WatchOutput::next`] ended: this member's storage failed, another one may serve.
+    /// Returns the storage error that ended [`WatchOutput::next`]. Another member may still be able
+    /// to serve the watch.
     pub fn failure(&self) -> Option<&ReadError> {
         self.failure.as_deref()
     }
@@ -137,7 +138,7 @@ impl WatchOutput {
         }
     }
 
-    /// Makes the answer, or its fragments, that give these events to a watcher.
+    /// Prepares the response, or its fragments, that delivers these events to a watcher.
     pub(crate) fn emit(
         &mut self,
         id: i64,
@@ -164,7 +165,7 @@ impl Drop for WatchOutput {
     }
 }
 
-/// The events of all batches, encoded one after the other.
+/// Concatenates the encoded events of all batches.
 fn joined(batches: &[Arc<EventBatch>], history: &dyn History) -> Result<EncodedEvents, ReadError> {
     if let [single] = batches {
         return single.encoded(history);
@@ -177,7 +178,7 @@ fn joined(batches: &[Arc<EventBatch>], history: &dyn History) -> Result<EncodedE
     Ok(builder.finish())
 }
 
-/// Lets other tasks run, whatever the runtime is.
+/// Yields to other tasks once, independently of the async runtime.
 async fn yield_once() {
     let mut yielded = false;
     poll_fn(|context| match yielded {

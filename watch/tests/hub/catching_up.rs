@@ -1,4 +1,4 @@
-//! Watchers that start in the past, or fall behind, and read history.
+//! Tests watchers that start in the past or fall behind, and must read history.
 
 use crate::support::{Op, StreamClient, TestHub, all_from, all_names, header, key, names, range};
 use engram_watch::Limits;
@@ -223,7 +223,8 @@ fn a_watcher_that_missed_nothing_survives_compaction() {
         world.put("noisy", "v");
     }
     world.ledger.compact(3);
-    // Overflow: both fall behind, the quiet one at what it loses now.
+    // The queue overflows and both watchers fall behind. The quiet watcher resumes at this
+    // revision, the first that it loses.
     let both = world.commit(&[Op::Put("noisy", vec![]), Op::Put("quiet", vec![])]);
     let answers = client.read_all();
     let quiet: Vec<_> = answers.iter().filter(|answer| answer.watch_id == 0).collect();

@@ -1,4 +1,4 @@
-//! What creating and canceling answers, in etcd's words and order.
+//! Tests that the responses to create and cancel requests match etcd's messages and order.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -327,7 +327,7 @@ fn a_client_that_does_not_read_waits_with_its_requests() {
     client.create(key("a"));
     assert!(now(client.control.progress()).is_none());
     assert_eq!(client.read_all().len(), 2);
-    // What needs no answer gives its room back.
+    // A request that gets no response releases its permit.
     (0..9).for_each(|_| client.cancel(99));
     assert!(client.read().is_none());
 }

@@ -1,4 +1,4 @@
-//! The hub, seen from its doors: what clients hear, whatever happens.
+//! Tests the hub through its public API, by checking the responses that clients receive.
 
 mod catching_up;
 mod creating_and_canceling;

@@ -1,8 +1,8 @@
-//! Random interleavings of everything, against the list of all events.
+//! Checks random interleavings of all hub operations against the full list of events.
 //!
-//! Whatever happens, each watcher hears exactly the events it wants from its start on, in order and
-//! a revision at a time, until it is canceled; progress never claims what was not heard; and once
-//! clients read again, all of them are up to date and the hub holds nothing.
+//! Each watcher must receive exactly its matching events from its start revision on, in order and
+//! in whole revisions, until it is canceled. A progress notification never covers an undelivered
+//! event. Once the clients read again, they all catch up and the hub's queues are empty.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -53,8 +53,8 @@ enum HubStep {
     Progress(usize),
     Tick,
     Reopen(usize),
-    /// In the middle of the next read of history: revisions are applied and published, the stream
-    /// asks for progress, and history may be compacted up to this far back.
+    /// Runs during the next history read: applies and publishes revisions, requests progress on the
+    /// stream, and optionally compacts history to this many revisions back.
     DuringRead(Vec<Vec<(usize, bool, u8)>>, usize, Option<i64>),
 }
 
@@ -112,21 +112,22 @@ fn limits() -> impl Strategy<Value = Limits> {
     )
 }
 
-/// What a watcher should have heard, as its client knows it.
+/// The client's record of which events a watcher should receive next.
 struct ExpectedEvents {
     ask: WatchSpec,
     start: i64,
-    /// The first revision of which nothing was heard.
+    /// The first revision that has not been received yet.
     next: i64,
     pieces: Vec<Event>,
 }
 
 struct ModelStream {
     client: StreamClient,
-    /// Requests whose `created` was not read yet, in order: (ask, start, revision then).
+    /// The create requests whose `created` response has not been read yet, in order, each with its
+    /// effective start revision.
     asked: Vec<(WatchSpec, i64)>,
     watchers: BTreeMap<i64, ExpectedEvents>,
-    /// Every watcher that a request canceled.
+    /// The watchers with a cancel request whose response has not been read yet.
     canceling: Vec<i64>,
 }
 
@@ -187,7 +188,7 @@ impl ModelStream {
         let revision = header(answer);
         let concerned = |id: &i64| answer.watch_id == -1 || *id == answer.watch_id;
         for (id, expected) in &mut self.watchers {
-            // A canceled watcher's events are dropped at once, its client knows.
+            // A canceled watcher's events are dropped immediately, which its client expects.
             if !concerned(id) || self.canceling.contains(id) {
                 continue;
             }
@@ -231,7 +232,7 @@ impl ExpectedEvents {
         assert_eq!(heard.prev_kv, previous);
     }
 
-    /// What it wants of `next..=to`, event by event.
+    /// Returns the events in `next..=to` that match this watcher, each with its revision.
     fn wanted(&self, ledger: &Ledger, to: i64) -> Vec<(i64, store::Event)> {
         let (key, end) = RANGES[self.ask.range];
         let wants = |event: &store::Event| {
@@ -329,10 +330,12 @@ impl HubRun {
         true
     }
 
-    /// All clients read all there is; then everything must have been heard.
+    /// Lets all clients read until they are idle, then asserts that every expected event was
+    /// received.
     fn finish(mut self) {
         tell(&self.world.ledger, &self.world.hub);
-        // A read may make something happen that concerns the others, also one that finds nothing.
+        // Any read, even an empty one, can run a hook that commits revisions for other streams, so
+        // repeat until nothing changes.
         let mut before = 0;
         while before < self.world.ledger.current() {
             before = self.world.ledger.current();
@@ -367,7 +370,7 @@ fn commit(ledger: &Ledger, revisions: &[Vec<(usize, bool, u8)>]) {
     }
 }
 
-/// Publishes what was not published yet.
+/// Publishes all revisions that have not been published yet.
 fn tell(ledger: &Ledger, hub: &Hub) {
     hub.publish(&ledger.all(hub.published().0 + 1, ledger.current()));
 }

@@ -1,4 +1,4 @@
-//! Previous values, and answers in fragments.
+//! Tests previous values, and the splitting and merging of responses.
 
 use crate::support::{self, Op, StreamClient, TestHub, all_from, all_names, key};
 use engram_watch::Limits;
@@ -68,8 +68,8 @@ fn a_compacted_previous_value_is_left_out() {
     client.create(with_previous(key("a")));
     changes(&world);
     world.ledger.compact(3);
-    // The value before revision 3 is gone, the one before revision 4 stands at the compact
-    // revision.
+    // The value before revision 3 is compacted. The value before revision 4 is at the compacted
+    // revision, so it is still available.
     assert_eq!(heard_previous(&mut client), [None, None, Some(b"2".to_vec()), None]);
 }
 
@@ -155,7 +155,7 @@ fn what_waits_for_a_late_client_comes_in_one_answer_to_each_watcher() {
         let all = [2, 3, 4].map(|revision| (revision, "a".to_owned()));
         assert_eq!((support::names(answer), support::header(answer)), (all.to_vec(), 4));
     }
-    // Beyond the bound there is another answer.
+    // Events beyond the size limit go into further responses.
     for _ in 0..4 {
         world.put("a", &"v".repeat(1000));
     }

@@ -1,4 +1,5 @@
-//! Progress: asked for and periodic, never ahead of events, never below a start.
+//! Tests requested and periodic progress notifications, which must never overtake events or be
+//! below a start revision.
 
 use crate::support::{TestHub, all_from, header, key, names};
 use engram_watch::Limits;

@@ -1,4 +1,4 @@
-//! The hub over a real store in memory: what is applied is what is heard.
+//! Tests the hub on top of an in-memory store: watchers must receive exactly the applied changes.
 
 use std::sync::Arc;
 
@@ -38,7 +38,7 @@ impl WatchedStore {
         self.hub.publish(&applied.events);
     }
 
-    /// Compacts, also physically.
+    /// Compacts the store, both logically and physically.
     fn compact(&mut self, revision: i64) {
         self.apply(vec![Request::Compaction(CompactionRequest { revision, physical: false })]);
         while self.store.compact_step(1).expect("memory works") != CompactProgress::Idle {}

@@ -1,4 +1,4 @@
-//! Streams that are behind share their reads of history.
+//! Tests that streams that are behind share their history reads.
 
 use std::sync::atomic::Ordering;
 

@@ -1,7 +1,7 @@
-//! A plain history kept in a list, and clients that read without a runtime.
+//! Test support: an in-memory history, and clients that read without an async runtime.
 //!
-//! Invariant: `Ledger` keeps everything, so that tests can compare with it; what a compaction makes
-//! unreadable is only refused to the hub.
+//! Invariant: `Ledger` keeps every revision, so that tests can compare against it. A compaction
+//! only makes it reject the hub's reads.
 #![allow(missing_docs, unreachable_pub)]
 
 use std::collections::BTreeMap;
@@ -33,7 +33,7 @@ struct Book {
     reads: usize,
 }
 
-/// The history: revision 1 is empty, as in a fresh store.
+/// An in-memory history. Revision 1 is empty, as in a new store.
 #[derive(Default)]
 pub struct Ledger {
     book: Mutex<Book>,
@@ -42,7 +42,7 @@ pub struct Ledger {
     pub broken_at: AtomicI64,
 }
 
-/// Something that happens while a client reads history.
+/// A hook that runs during a history read.
 pub type DuringRead = Box<dyn FnOnce() + Send>;
 
 impl Ledger {
@@ -72,24 +72,24 @@ impl Ledger {
         self.book.lock().expect("no test panics with the book").compacted
     }
 
-    /// Lets something happen in the middle of the next read of events.
+    /// Registers a hook to run during the next read of events.
     pub fn during_read(&self, meanwhile: DuringRead) {
         self.during_read.lock().expect("no test panics with the list").push(meanwhile);
     }
 
-    /// How often events were read.
+    /// Returns the number of event reads so far.
     pub fn reads(&self) -> usize {
         self.book.lock().expect("no test panics with the book").reads
     }
 
-    /// All events of `from..=to`, whatever is compacted.
+    /// Returns all events of `from..=to`, ignoring compaction.
     pub fn all(&self, from: i64, to: i64) -> Vec<RevisionEvents> {
         let book = self.book.lock().expect("no test panics with the book");
         let wanted = |events: &&RevisionEvents| (from..=to).contains(&events.revision.0);
         book.revisions.iter().filter(wanted).cloned().collect()
     }
 
-    /// The value of a key at a revision, whatever is compacted.
+    /// Returns the value of a key at a revision, ignoring compaction.
     pub fn value(&self, key: &[u8], revision: i64) -> Option<KeyValue> {
         let book = self.book.lock().expect("no test panics with the book");
         let history = book.values.get(key)?;
@@ -181,7 +181,7 @@ impl History for Ledger {
     }
 }
 
-/// A hub over a ledger.
+/// A hub with its in-memory history.
 pub struct TestHub {
     pub ledger: Arc<Ledger>,
     pub hub: Hub,
@@ -193,7 +193,7 @@ impl TestHub {
         Self { hub: Hub::new(Arc::clone(&ledger) as Arc<dyn History>, limits), ledger }
     }
 
-    /// Applies and publishes one revision, and gives it.
+    /// Applies and publishes one revision, and returns its number.
     pub fn commit(&self, ops: &[Op]) -> i64 {
         let events = self.ledger.commit(ops).expect("the operations change something");
         self.hub.publish(std::slice::from_ref(&events));
@@ -219,7 +219,7 @@ impl Default for TestHub {
     }
 }
 
-/// One stream.
+/// The client side of one watch stream.
 pub struct StreamClient {
     pub control: WatchControl,
     pub output: WatchOutput,
@@ -275,7 +275,7 @@ impl Wake for Flag {
     }
 }
 
-/// Polls a future for as long as it wakes itself; `None` when it waits for others.
+/// Polls a future for as long as it wakes itself. Returns `None` if it is blocked on another task.
 pub fn now<T>(future: impl Future<Output = T>) -> Option<T> {
     let flag = Arc::new(Flag(AtomicBool::new(true)));
     let waker = Waker::from(Arc::clone(&flag));
@@ -288,33 +288,33 @@ pub fn now<T>(future: impl Future<Output = T>) -> Option<T> {
     None
 }
 
-/// A request for one key, from now.
+/// Returns a request that watches one key from the current revision.
 pub fn key(key: &'static str) -> WatchCreateRequest {
     WatchCreateRequest { key: Bytes::from_static(key.as_bytes()), ..WatchCreateRequest::default() }
 }
 
-/// A request for `[start, end)`, from now.
+/// Returns a request that watches `[start, end)` from the current revision.
 pub fn range(start: &'static str, end: &'static str) -> WatchCreateRequest {
     WatchCreateRequest { range_end: Bytes::from_static(end.as_bytes()), ..key(start) }
 }
 
-/// A request for every key, from a revision.
+/// Returns a request that watches all keys from `start_revision`.
 pub fn all_from(start_revision: i64) -> WatchCreateRequest {
     WatchCreateRequest { start_revision, ..range("\0", "\0") }
 }
 
-/// The revision of the header.
+/// Returns the revision in the response header.
 pub fn header(answer: &WatchResponse) -> i64 {
     answer.header.as_ref().expect("every answer has a header").revision
 }
 
-/// (mod revision, key) of the events.
+/// Returns the mod revision and key of each event in a response.
 pub fn names(answer: &WatchResponse) -> Vec<(i64, String)> {
     let kvs = answer.events.iter().map(|event| event.kv.as_ref().expect("events have a kv"));
     kvs.map(|kv| (kv.mod_revision, String::from_utf8_lossy(&kv.key).into_owned())).collect()
 }
 
-/// (mod revision, key) of the events of all answers.
+/// Returns the mod revision and key of each event in all responses.
 pub fn all_names(answers: &[WatchResponse]) -> Vec<(i64, String)> {
     answers.iter().flat_map(names).collect()
 }

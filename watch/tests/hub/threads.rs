@@ -1,5 +1,5 @@
-//! Many threads at once: a writer that never waits, readers of all paces, watchers that come and
-//! go.
+//! A multi-threaded stress test with a writer that never waits, readers of different speeds, and
+//! short-lived watchers.
 
 use std::sync::Arc;
 use std::thread;

@@ -1,7 +1,8 @@
-//! Runs the pages that start containers, each in namespaces of its own.
+//! Runs the pages that start containers, each in its own namespaces.
 //!
-//! Their blocks run as written, with the usual ports, in a folder that has the repository's `bin`,
-//! `docs` and `jepsen-like-tests`, after `jepsen-like-tests/cluster/page.sh`.
+//! Their blocks run as written, with the default ports, after sourcing
+//! `jepsen-like-tests/cluster/page.sh`. The working directory has links to the repository's `bin`,
+//! `docs` and `jepsen-like-tests`.
 
 use std::path::Path;
 use std::process::Command;
@@ -9,15 +10,16 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result};
 
-/// The line by which a page asks for a sandbox.
+/// The line that marks a page as needing a sandbox.
 pub(super) const MARK: &str = "<!-- run: sandbox -->";
 /// The flag with which this program calls itself in the sandbox.
 pub(super) const INSIDE: &str = "--inside-sandbox";
 pub(super) const PRELUDE: &str = ". jepsen-like-tests/cluster/page.sh";
-/// A block may wait for a lost node or for the autoscaler.
+/// The timeout for a block. It is long because a block may wait for a lost node or for the
+/// autoscaler.
 pub(super) const BLOCK_TIME_MAX: Duration = Duration::from_secs(480);
 
-/// Runs the pages one after the other; the last line is the suite's.
+/// Runs the pages sequentially and prints the suite summary last.
 pub(super) fn run(root: &Path, pages: &[(String, String)]) -> Result<bool> {
     let mut failed = 0;
     for (path, _) in pages {

@@ -18,21 +18,21 @@ use std::path::Path;
 
 use anyhow::{Context, Result, ensure};
 
-/// Where the bugs are written down.
+/// The directory that holds the bug files.
 const FOLDER: &str = "jepsen-like-tests/sim/planted";
-/// What stands in a text for the question whether the bug is switched on.
+/// The placeholder in replacement text for the expression that is true while the bug is enabled.
 const MARKER: &str = "PLANTED";
 
-/// See the module's page.
+/// A planted bug, parsed from its file.
 pub(crate) struct PlantedBug {
-    /// Its name.
+    /// The name of the bug, taken from its file name.
     pub(crate) name: String,
-    /// The bug of etcd that it repeats.
+    /// The etcd bug that this bug reproduces, if any.
     pub(crate) of_etcd: Option<String>,
     places: Vec<PlantedPlace>,
 }
 
-/// One place in the source, and what is put there.
+/// One place in the source, with its original and replacement lines.
 struct PlantedPlace {
     file: String,
     lines: String,
@@ -40,7 +40,7 @@ struct PlantedPlace {
 }
 
 impl PlantedBug {
-    /// Every bug, by name.
+    /// Loads all bugs, sorted by name.
     pub(crate) fn all(root: &Path) -> Result<Vec<Self>> {
         let folder = std::fs::read_dir(root.join(FOLDER)).context(FOLDER)?;
         let mut bugs = Vec::new();
@@ -68,7 +68,7 @@ impl PlantedBug {
         Ok(Self { name: name.to_owned(), of_etcd: of_etcd.map(str::to_owned), places })
     }
 
-    /// The files that it changes.
+    /// Returns the files that the bug changes.
     pub(crate) fn files(&self) -> impl Iterator<Item = &str> {
         self.places.iter().map(|place| place.file.as_str())
     }
@@ -95,7 +95,7 @@ impl PlantedPlace {
     }
 }
 
-/// The files of the source that change with these bugs planted, by their paths from the root.
+/// Plants the bugs, and returns the new text of each changed file, keyed by its relative path.
 pub(crate) fn planted_files(root: &Path, bugs: &[PlantedBug]) -> Result<BTreeMap<String, String>> {
     let mut files = BTreeMap::new();
     for bug in bugs {
@@ -115,7 +115,7 @@ pub(crate) fn planted_files(root: &Path, bugs: &[PlantedBug]) -> Result<BTreeMap
     Ok(files)
 }
 
-/// The file of the crate that a file belongs to.
+/// Returns the `lib.rs` of the crate that a file belongs to.
 fn crate_root_of(file: &str) -> Option<String> {
     file.split_once("/src/").map(|(folder, _)| format!("{folder}/src/lib.rs"))
 }
@@ -132,10 +132,11 @@ fn text_of<'f>(
     files.get_mut(file).context("it was put there")
 }
 
-/// The variable that names the bug to be switched on.
+/// The environment variable that names the bug to enable.
 pub(crate) const VARIABLE: &str = "ENGRAM_PLANTED";
 
-/// What every crate with a planted bug gets.
+/// The module that is appended to every crate with a planted bug, to check whether a bug is
+/// enabled.
 const SWITCH: &str = r#"
 mod planted {
     static SWITCHED_ON: std::sync::LazyLock<Option<String>> =

@@ -1,8 +1,9 @@
-//! A copy of the source with the bugs in it, and cargo's way to build it.
+//! Maintains and builds a copy of the source with the bugs planted.
 //!
-//! Invariants: what did not change keeps its time, so that cargo compiles little again. The copy
-//! builds into the folder of the product and shares the crates of others with it; its own crates
-//! are of another version, which keeps the two apart, and its programs go to a folder of their own.
+//! Invariants: unchanged files keep their modification time, so that cargo recompiles little. The
+//! copy uses the product's build directory and shares its third-party crates. Its own crates have a
+//! different version, which keeps the two builds apart, and its binaries go to a separate
+//! directory.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
@@ -13,17 +14,18 @@ use walkdir::WalkDir;
 
 use super::bug::{PlantedBug, VARIABLE, planted_files};
 
-/// Folders of the root that are no source.
+/// The top-level directories that contain no source.
 const NOT_SOURCE: &[&str] = &["target", "bin", "dist", "engram-dev"];
-/// Cargo reads the configuration of all folders above, too.
+/// Cargo's configuration directory. It is copied only if the copy is outside the repository,
+/// because cargo also reads parent directories.
 const CONFIGURATION: &str = ".cargo";
 
-/// See the module's page.
+/// A copy of the source tree with all bugs planted.
 pub(crate) struct SourceCopy {
     folder: PathBuf,
-    /// Where the product's crates are built.
+    /// The product's build directory.
     target: PathBuf,
-    /// Where the programs of the copy go.
+    /// The directory for the copy's binaries.
     programs: PathBuf,
 }
 
@@ -47,7 +49,7 @@ impl SourceCopy {
         Ok(Self { folder, target: target.to_owned(), programs })
     }
 
-    /// A cargo command in the copy.
+    /// Returns a cargo command that runs in the copy.
     pub(crate) fn cargo(&self, arguments: &[&str]) -> Command {
         let mut command = Command::new("cargo");
         command.args(arguments).arg("--locked").current_dir(&self.folder);
@@ -55,7 +57,7 @@ impl SourceCopy {
         command
     }
 
-    /// The command with a bug switched on.
+    /// Enables a bug in the command's environment.
     pub(crate) fn with_bug<'c>(
         &self,
         command: &'c mut Command,
@@ -71,7 +73,7 @@ impl SourceCopy {
         Ok(())
     }
 
-    /// The program of the simulation.
+    /// Returns the path of the simulation binary.
     pub(crate) fn simulation(&self) -> PathBuf {
         self.programs.join("debug/engram-sim")
     }
@@ -80,27 +82,27 @@ impl SourceCopy {
 /// The version of the copy's crates.
 const VERSION: &str = "version = \"0.0.0-planted\"";
 
-/// The workspace's manifest with the copy's version.
+/// Rewrites the workspace manifest to use the copy's version.
 fn in_manifest(text: &str) -> String {
     let is_version = |line: &str| line.starts_with("version = ");
     let renamed = text.lines().map(|line| if is_version(line) { VERSION } else { line });
     renamed.flat_map(|line| [line, "\n"]).collect()
 }
 
-/// The lock file with the copy's version of all packages that come from no registry.
+/// Rewrites the lock file to use the copy's version for all local packages.
 fn in_lock(text: &str) -> String {
     let package = |text: &str| match text.contains("\nsource = ") {
         true => text.to_owned(),
         false => in_manifest(text).trim_end_matches('\n').to_owned(),
     };
-    // The file's own version comes first.
+    // Leave the first section alone, because it holds the version of the lock file format.
     let mut packages = text.split("\n\n");
     let head = packages.next().unwrap_or_default().to_owned();
     let renamed = std::iter::once(head).chain(packages.map(package));
     format!("{}\n", renamed.collect::<Vec<_>>().join("\n\n").trim_end_matches('\n'))
 }
 
-/// The paths of all that belongs to the source, from the root.
+/// Returns the relative paths of all source files.
 fn source_files(root: &Path, with_configuration: bool) -> Result<BTreeSet<PathBuf>> {
     let mut files = BTreeSet::new();
     let walk = WalkDir::new(root).into_iter().filter_entry(|entry| {
@@ -118,7 +120,7 @@ fn source_files(root: &Path, with_configuration: bool) -> Result<BTreeSet<PathBu
     Ok(files)
 }
 
-/// Writes a file of the copy, unless it is as it should be.
+/// Writes a file of the copy, unless it is already up to date.
 fn update(
     root: &Path,
     folder: &Path,
@@ -138,7 +140,7 @@ fn update(
     std::fs::write(&path, wanted).with_context(|| path.display().to_string())
 }
 
-/// Removes what is no longer in the source.
+/// Removes files from the copy that are not in the source.
 fn remove_others(folder: &Path, files: &BTreeSet<PathBuf>) -> Result<()> {
     for entry in WalkDir::new(folder) {
         let entry = entry.context("walking the copy")?;

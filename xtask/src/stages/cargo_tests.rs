@@ -12,7 +12,8 @@ use super::run::{self, Stage, StageOutcome};
 
 /// The test target that starts Engram's binary. `make check` leaves it out.
 const BINARY_TESTS: &str = "binary";
-/// Tests of the binary mostly wait for its timers, so two at once would leave the machine idle.
+/// The minimum number of test threads. Tests of the binary mostly wait for timers, so two threads
+/// would leave the machine idle.
 const THREADS_MIN: usize = 4;
 const TIME_LIMIT: Duration = Duration::from_mins(30);
 

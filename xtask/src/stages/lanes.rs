@@ -1,7 +1,8 @@
-//! Runs stages two at a time: most suites wait for the timers of servers, and leave a processor
+//! Runs stages in two parallel lanes, because most suites wait for server timers and leave a CPU
 //! idle.
 //!
-//! Invariants: the lanes draw different ports; a stage's output is printed in one piece at its end.
+//! Invariants: the lanes use different ports, and a stage's output is printed in one piece when it
+//! finishes.
 
 use std::path::Path;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -10,7 +11,7 @@ use anyhow::Result;
 
 use super::run::{Stage, StageOutcome, counted_in_lane};
 
-/// Returns the outcomes in the order of the stages.
+/// Runs the stages and returns their outcomes in the same order.
 pub(super) fn run(root: &Path, stages: &[Stage]) -> Vec<Result<StageOutcome>> {
     let next = AtomicUsize::new(0);
     let work = |lane: &str| {
@@ -20,7 +21,8 @@ pub(super) fn run(root: &Path, stages: &[Stage]) -> Vec<Result<StageOutcome>> {
             let Some(stage) = stages.get(position) else { return outcomes };
             let mut shown = Vec::new();
             let outcome = counted_in_lane(root, stage, Some(lane), &mut shown);
-            // Unlike `stdout()`, `print!` is captured in tests, whose counts must not be added up.
+            // Use `print!` because tests capture it, unlike `stdout()`. Otherwise the counts
+            // printed by xtask's own tests would be added to the totals.
             print!("{}", String::from_utf8_lossy(&shown));
             outcomes.push((position, outcome));
         }
@@ -42,7 +44,7 @@ mod tests {
     #[test]
     fn two_stages_run_at_the_same_time_in_different_lanes() {
         let folder = tempfile::tempdir().expect("a folder");
-        // Each stage ends only when the file of the other lane is there.
+        // Each stage finishes only once the other lane has created its file.
         let stage = |name, passed: u8| {
             let script = format!(
                 "touch $ENGRAM_TEST_LANE; timeout 30 sh -c 'until [ -e 0 -a -e 1 ]; do :; done' &&

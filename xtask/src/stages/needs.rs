@@ -13,7 +13,7 @@ use super::Tier;
 use super::run::{command_for, printed};
 use crate::machine::FEATURES;
 
-/// The exit status of `build/fetch.sh` when the machine lacks a toolchain or a right.
+/// The exit status of `build/fetch.sh` when the machine lacks a toolchain or a permission.
 const TOOLCHAIN_MISSING: i32 = 3;
 
 /// Whether a need is met.
@@ -61,7 +61,7 @@ impl Provider {
         command.spawn().context("running build/fetch.sh")
     }
 
-    /// Provides needs that are separated by commas, and stops at the first that is not met.
+    /// Provides each need in a comma-separated list, and stops at the first that cannot be met.
     pub(crate) fn provide(&mut self, needs: &str) -> Availability {
         for name in needs.split(',').map(str::trim).filter(|name| !name.is_empty()) {
             if !self.known.contains_key(name) {
@@ -124,7 +124,7 @@ mod tests {
     use super::Availability::{Failed, Missing, Present};
     use super::*;
 
-    /// Provides one row, whose fetch ends with this exit status.
+    /// Provides one program whose fetch script exits with the given status.
     fn provide(tier: Tier, is_ci: bool, is_in_test: bool, status: i32) -> Availability {
         let script = tempfile::NamedTempFile::new().unwrap();
         std::fs::write(&script, format!("echo no JDK >&2; exit {status}")).unwrap();

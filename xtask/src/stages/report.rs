@@ -11,7 +11,7 @@ use super::run::StageOutcome;
 /// The report cuts a failure's line to this length.
 const FAILURE_CHARS_MAX: usize = 200;
 
-/// The stages so far.
+/// The outcomes of the stages that have run so far.
 pub(crate) struct StageReport {
     started: Instant,
     rows: Vec<(&'static str, StageOutcome)>,
@@ -55,7 +55,7 @@ impl StageReport {
         self.rows.iter().all(|(_, outcome)| outcome.count.failed == 0)
     }
 
-    /// Puts the failures last, so that the end of a long log shows them.
+    /// Renders the table. Failures come last, so that they are visible at the end of a long log.
     fn render(&self, took: Duration) -> String {
         let mut table = format!("\n{:<38} passed  failed not run seconds\n", "stage");
         let (mut passed, mut failed, mut failures) = (0, 0, String::new());

@@ -1,7 +1,7 @@
-//! Runs a stage's program: plainly, or within a time limit and with its counts added up.
+//! Runs a stage's program, either directly or with a time limit and test counting.
 //!
-//! The standard output of a counted stage is kept in `target/test-logs/`. The terminal gets all of
-//! it except the lines of tests that passed.
+//! The standard output of a counted stage is saved in `target/test-logs/`. The terminal shows all
+//! of it except the lines of tests that passed.
 
 use std::ffi::{OsStr, OsString};
 use std::fs::File;
@@ -80,8 +80,8 @@ impl StageOutcome {
     }
 }
 
-/// A command without the variables that cargo set for xtask itself: build scripts that watch them
-/// would run again, and everything that depends on them would be compiled again.
+/// Returns a command without the variables that cargo set for xtask itself. Otherwise build scripts
+/// that watch those variables would rerun, and their dependents would be recompiled.
 pub(super) fn command_for(program: impl AsRef<OsStr>) -> Command {
     let mut command = Command::new(program);
     for (name, _) in std::env::vars_os() {
@@ -93,7 +93,7 @@ pub(super) fn command_for(program: impl AsRef<OsStr>) -> Command {
     command
 }
 
-/// Runs a program to its end with its output on ours; `true` when it succeeded.
+/// Runs a program to completion with inherited output, and returns whether it succeeded.
 pub(crate) fn plain(root: &Path, program: &str, arguments: &[&str]) -> Result<bool> {
     let status = command_for(program).args(arguments).current_dir(root).status();
     Ok(status.with_context(|| format!("running {program}"))?.success())
@@ -112,7 +112,8 @@ pub(crate) fn with_env(
     Ok(status.with_context(|| format!("running {program}"))?.success())
 }
 
-/// Runs a program and gives what it prints. *Errors*: also when it fails.
+/// Runs a program and returns its standard output. *Errors*: the program cannot start or exits with
+/// an error.
 pub(crate) fn printed(root: &Path, program: &str, arguments: &[&str]) -> Result<Vec<u8>> {
     let mut command = command_for(program);
     command.args(arguments).current_dir(root).stderr(Stdio::inherit());
@@ -196,7 +197,8 @@ fn spawn(root: &Path, stage: &Stage, lane: Option<&str>) -> Result<Child> {
         .context("running setpriv, which is part of util-linux")
 }
 
-/// Passes on the child's lines until it exits, even if a process that it left keeps the pipe open.
+/// Passes each output line to `on_line` until the child exits, even if a leftover process keeps the
+/// pipe open.
 fn read_lines(
     mut child: Child,
     mut on_line: impl FnMut(String) -> Result<()>,
@@ -217,7 +219,7 @@ fn read_lines(
     }
 }
 
-/// Whether a line is for people: not the thousand tests that passed, and not the empty suites.
+/// Returns whether a line should appear on the terminal. Passed tests and empty suites are hidden.
 fn is_shown(line: &str) -> bool {
     let passed = line.starts_with("test ") && line.ends_with(" ... ok");
     let frame = line.is_empty() || line.starts_with("running ");

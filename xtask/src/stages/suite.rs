@@ -15,7 +15,7 @@ pub(crate) enum Runner {
     Program(&'static str),
     /// A script of the repository, named by the first argument.
     Script,
-    /// This program.
+    /// The xtask binary itself.
     Xtask,
     /// A program of the workspace that is always built with debug assertions.
     TestBuild(&'static str),
@@ -28,7 +28,8 @@ pub(crate) struct Suite {
     pub(crate) name: &'static str,
     /// The time that the whole suite is allotted on two cores.
     pub(crate) budget_minutes: u64,
-    /// Rows of `build/fetch.sh` and features of the machine, separated by commas.
+    /// The programs from `build/fetch.sh` and the machine features that the suite needs, separated
+    /// by commas.
     pub(crate) needs: &'static str,
     /// Whether no other suite may run at the same time.
     pub(crate) runs_alone: bool,
@@ -39,7 +40,7 @@ pub(crate) struct Suite {
     measures_release_build: bool,
 }
 
-/// The time limit of a sample in `make test`, and the least limit of any other run.
+/// The time limit of a sample in `make test`, and the minimum time limit of any other run.
 const LIMIT_MINUTES_MIN: u64 = 15;
 /// A suite is stopped when it has taken this many times its budget.
 const LIMIT_PER_BUDGET: u64 = 3;
@@ -93,7 +94,8 @@ impl Suite {
         }
     }
 
-    /// Marks a suite that measures, or that opens thousands of ports.
+    /// Marks a suite that must run alone, because it measures performance or opens thousands of
+    /// ports.
     pub(super) const fn alone(self) -> Self {
         Self { runs_alone: true, ..self }
     }

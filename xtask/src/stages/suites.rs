@@ -33,7 +33,8 @@ pub(crate) const SUITES: &[Suite] = &[
     store("differential, keys", 4, "diff --rpcs keys --conversations 20 --requests 3000")
         .sample("diff --rpcs keys --conversations 2 --requests 3000")
         .in_release(),
-    // One member and three, with and without authentication, as gRPC and as JSON.
+    // Covers one-member and three-member clusters, with and without authentication, over gRPC and
+    // JSON.
     store("differential", 10, "diff --requests 7000").sample("diff").in_release(),
     store("authentication", 3, "auth --requests 2000").sample("auth --requests 150").in_release(),
     store("etcdctl transcripts", 1, "etcdctl").whole_in_test().in_release(),
@@ -63,7 +64,7 @@ pub(crate) const SUITES: &[Suite] = &[
     store("disk and clock faults", 10, "machine-faults --rounds 3").needs("loop-mounts, etcd"),
     store("upgrade", 5, "upgrade").needs("etcd, last-release").in_release(),
     Suite::new("fuzz", 25, Runner::TestBuild("engram-fuzz"), "--seconds 300").sample("--seconds 2"),
-    // Some seeds run twice and must take the same course.
+    // Some seeds run twice to check that the simulation is deterministic.
     Suite::new("simulation", 12, Runner::TestBuild("engram-sim"), "--seeds 500 --twice 50")
         .sample("--seeds 10 --twice 2"),
     // Builds the simulation once more, from a copy of the source.
@@ -130,7 +131,8 @@ pub(crate) const SUITES: &[Suite] = &[
     kubernetes("controller scenarios", 30, "controllers --random 130")
         .sample("controllers --sample")
         .in_release_with("controllers"),
-    // An address that a fault leaves without its Service is freed after 90 s.
+    // The timeout is long because an IP address that a fault leaves without its Service is freed
+    // only after 90 s.
     kubernetes("controllers with faults", 30, "controllers --faults --random 40 --patience 150"),
     on_nodes("one node", 6, "jepsen-like-tests/cluster/node/one-machine.sh"),
     on_nodes("two nodes", 6, "jepsen-like-tests/cluster/node/two-machines.sh"),
@@ -159,9 +161,9 @@ pub(crate) fn with_parts() -> Vec<(u32, &'static Suite)> {
     SUITES.iter().map(number).collect()
 }
 
-/// Returns the suites that these words select: by the number of their part, or by their name.
+/// Returns the suites that the arguments select, by part number or by name.
 ///
-/// *Errors*: a word selects no suite.
+/// *Errors*: an argument selects no suite.
 pub(crate) fn select(words: &[String]) -> anyhow::Result<Vec<&'static Suite>> {
     let matches = |word: &str, part: u32, suite: &Suite| match word.parse::<u32>() {
         Ok(number) => number == part,

@@ -10,17 +10,17 @@ use super::Rule;
 /// A family of paths that crates must not name.
 #[derive(Debug)]
 pub(crate) struct Ban {
-    /// The rule it is reported under.
+    /// The rule that a violation is reported under.
     pub(crate) rule: Rule,
     /// The crates it holds in.
     pub(crate) crates: &'static [&'static str],
-    /// The paths: each bans itself and everything below it.
+    /// The banned paths. Each also bans every item below it.
     pub(crate) paths: &'static [&'static str],
     /// Files of those crates where it does not hold: the seams.
     pub(crate) seams: &'static [&'static str],
     /// Whether tests of those crates are free of it.
     pub(crate) tests_are_free: bool,
-    /// Why, and what to do instead.
+    /// The reason for the ban, and the alternative to use.
     pub(crate) why: &'static str,
 }
 
@@ -32,7 +32,8 @@ pub(crate) const BANS: &[Ban] = &[
     Ban {
         rule: Rule::Clock,
         crates: SIMULATED,
-        // tokio's own time is the simulation's: its runtime there is paused and steps by itself.
+        // tokio's time is allowed, because the simulation pauses its runtime and advances virtual
+        // time.
         paths: &["std::time::Instant::now", "std::time::SystemTime", "std::time::UNIX_EPOCH"],
         // The last two measure how long something took, for metrics, and decide nothing by it.
         seams: &["server/src/clock.rs", "raft/src/log/drive.rs", "raft/src/apply/task.rs"],
@@ -60,7 +61,7 @@ pub(crate) const BANS: &[Ban] = &[
             "std::collections::hash_map::RandomState",
             "std::hash::RandomState",
         ],
-        // Secrets must not follow from a seed.
+        // Secrets need real randomness and must not be derived from a seed.
         seams: &["server/src/random.rs"],
         tests_are_free: false,
         why: "randomness comes from the Rng seam, which is seeded",
@@ -77,8 +78,8 @@ pub(crate) const BANS: &[Ban] = &[
         rule: Rule::Disk,
         crates: &["proto", "store", "raft", "raft_transport", "watch", "server"],
         paths: &["std::fs", "tokio::fs"],
-        // The log's real files; the operating system's own accounts of this process; keys,
-        // certificates and sockets that the configuration names.
+        // These files access the Raft log, the process statistics of the OS, and the keys,
+        // certificates and sockets in the configuration.
         seams: &[
             "raft/src/log/files.rs",
             "server/src/api/metrics/process.rs",

@@ -17,26 +17,26 @@ use super::skips::{self, KnownNeeds};
 use super::type_names::TypeNames;
 use super::{Findings, Rule, kinds};
 
-/// Lines of a function, from `fn` to its last brace.
+/// The maximum number of lines in a function, from `fn` to its closing brace.
 const FUNCTION_LINES_MAX: usize = 70;
 /// Crates that are tests as a whole.
 const TEST_CRATES: &[&str] = &["checkers", "sim", "harness", "kubernetes_harness"];
 /// The files that may wait: each for all the others of its crate, between two looks at a condition.
 const WAITING: &[&str] = &[
     "jepsen-like-tests/programs/src/pause.rs",
-    // These two wait in virtual time, which costs none.
+    // These two files sleep in virtual time, which takes no real time.
     "jepsen-like-tests/sim/src/clock.rs",
     "raft/tests/consensus/cluster.rs",
-    // These are lines between members, which take time.
+    // These files simulate network links with latency between members.
     "engram/tests/binary/line.rs",
     "raft/tests/consensus/wire.rs",
     "raft/transport/tests/sockets/line.rs",
-    // These ask for a condition until it holds.
+    // These files poll a condition until it holds.
     "raft/transport/tests/sockets/members.rs",
     "store/rocks/tests/engine_rocks.rs",
 ];
 
-/// Looks at the syntax tree of a Rust file.
+/// Checks the syntax tree of a Rust file.
 pub(super) fn check(
     path: &str,
     text: &str,
@@ -79,7 +79,7 @@ fn is_test_file(path: &str) -> bool {
     file == "tests.rs" || file.ends_with("_tests.rs") || parts.any(|part| folders.contains(&part))
 }
 
-/// The names that a file's `use` lines bring in, with what they stand for.
+/// The names that a file imports with `use`, mapped to their full paths.
 #[derive(Default)]
 struct Names(BTreeMap<String, Vec<String>>);
 
@@ -91,7 +91,7 @@ impl Visit<'_> for Names {
     }
 }
 
-/// Calls `leaf` with the name, the full path and the line of each thing that a `use` brings in.
+/// Calls `leaf` with the name, full path and line of each item that a `use` imports.
 fn leaves(
     tree: &syn::UseTree,
     before: &mut Vec<String>,
@@ -156,7 +156,7 @@ impl FileVisitor<'_> {
         self.findings.add(rule, self.path, line, message);
     }
 
-    /// Runs `visit` with the knowledge of whether it is in a test.
+    /// Runs `visit` with `in_tests` set if the attributes mark test code.
     fn within(&mut self, attributes: &[syn::Attribute], visit: impl FnOnce(&mut Self)) {
         let outside = self.in_tests;
         self.in_tests = outside || attributes.iter().any(is_test_attribute);
@@ -164,7 +164,7 @@ impl FileVisitor<'_> {
         self.in_tests = outside;
     }
 
-    /// A path as it stands in the code, at a line.
+    /// Resolves a path through the file's imports and checks it against the bans.
     fn path(&mut self, segments: &[String], line: usize) {
         self.record_import(segments, line);
         let mut full = segments.to_vec();
@@ -213,7 +213,7 @@ impl FileVisitor<'_> {
         }
     }
 
-    /// A text as it stands in the code, at a line.
+    /// Checks that a string literal does not name a Kubernetes kind outside the allowed files.
     fn text(&mut self, text: &str, line: usize) {
         if !self.in_tests && kinds::is_foreign(self.path, text) {
             let message =
@@ -238,7 +238,7 @@ impl FileVisitor<'_> {
         }
     }
 
-    /// The tokens of a macro's body: paths, and calls of `unwrap`.
+    /// Checks the paths, string literals and `unwrap` calls in a macro's tokens.
     fn tokens(&mut self, tokens: TokenStream) {
         let tokens: Vec<TokenTree> = tokens.into_iter().collect();
         let mut at = 0;
@@ -275,7 +275,7 @@ impl FileVisitor<'_> {
     }
 }
 
-/// The identifier after a `::` at a place among tokens.
+/// Returns the identifier after the `::` at position `at`, if there is one.
 fn segment_after(tokens: &[TokenTree], at: usize) -> Option<String> {
     match (tokens.get(at)?, tokens.get(at + 1)?, tokens.get(at + 2)?) {
         (TokenTree::Punct(a), TokenTree::Punct(b), TokenTree::Ident(next))
@@ -291,7 +291,8 @@ fn is_codec(path: &str) -> bool {
     path.ends_with("/codec.rs") || path.contains("/codec/")
 }
 
-/// `#[cfg(test)]`, `#[test]`, `#[tokio::test]`; not `#[cfg(not(test))]`.
+/// Returns whether an attribute marks test code: `#[cfg(test)]`, `#[test]` or `#[tokio::test]`, but
+/// not `#[cfg(not(test))]`.
 fn is_test_attribute(attribute: &syn::Attribute) -> bool {
     if attribute.path().segments.last().is_some_and(|last| last.ident == "test") {
         return true;

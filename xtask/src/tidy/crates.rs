@@ -13,7 +13,7 @@ pub(crate) struct Crate {
     pub(crate) package: &'static str,
     /// The folder, from the root of the repository.
     pub(crate) folder: &'static str,
-    /// What it is, in a sentence.
+    /// A one-line description of the crate.
     pub(crate) is: &'static str,
     /// The crates it may use.
     pub(crate) uses: &'static [&'static str],

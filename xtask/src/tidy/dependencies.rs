@@ -20,7 +20,7 @@ enum DependencyKind {
     Test,
 }
 
-/// Looks at the members of the workspace at `root`.
+/// Checks the members of the workspace at `root`.
 pub(crate) fn check(root: &Path, findings: &mut Findings) -> Result<()> {
     let metadata = metadata(root)?;
     let packages = metadata["packages"].as_array().context("cargo metadata has no packages")?;

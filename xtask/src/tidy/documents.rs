@@ -1,8 +1,8 @@
-//! The documents: what is generated in them, whether their links lead somewhere, whether the index
-//! names them.
+//! Checks the documentation: generated sections are up to date, links resolve, and the index lists
+//! every page.
 //!
-//! A generated part stands between `<!-- generated: name -->` and `<!-- end generated -->`; `cargo
-//! xtask fix` writes it again and tidy only compares.
+//! A generated section lies between `<!-- generated: name -->` and `<!-- end generated -->`. `cargo
+//! xtask fix` regenerates it, and tidy only compares it.
 
 use std::path::{Component, Path, PathBuf};
 
@@ -13,13 +13,13 @@ use super::{Findings, Rule, dependencies, proofs, sources};
 const BEGIN: &str = "<!-- generated: ";
 const END: &str = "<!-- end generated -->";
 
-/// The pages of the repository: path from the root, and text.
+/// Returns the relative path and text of every Markdown page in the repository.
 pub(crate) fn pages(root: &Path) -> Result<Vec<(String, String)>> {
     let all = sources(root)?;
     Ok(all.into_iter().filter(|(path, _)| path.ends_with(".md")).collect())
 }
 
-/// Looks at every page.
+/// Checks every page.
 pub(crate) fn check(root: &Path, findings: &mut Findings) -> Result<()> {
     proofs::check(&sources(root)?, findings);
     let pages = pages(root)?;
@@ -35,7 +35,7 @@ pub(crate) fn check(root: &Path, findings: &mut Findings) -> Result<()> {
     Ok(())
 }
 
-/// Writes the generated parts again; gives the pages that changed.
+/// Regenerates the generated sections, and returns the pages that changed.
 pub(crate) fn write(root: &Path) -> Result<Vec<String>> {
     let pages = pages(root)?;
     let mut written = Vec::new();
@@ -49,7 +49,7 @@ pub(crate) fn write(root: &Path) -> Result<Vec<String>> {
     Ok(written)
 }
 
-/// A page's text with its generated parts as they should be.
+/// Returns a page's text with its generated sections up to date.
 fn with_generated(path: &str, text: &str, pages: &[(String, String)]) -> Result<String> {
     let mut fresh = String::new();
     let mut rest = text;
@@ -71,7 +71,8 @@ fn with_generated(path: &str, text: &str, pages: &[(String, String)]) -> Result<
     Ok(fresh + rest)
 }
 
-/// The list of decision records beside an index page: number, title, state.
+/// Builds a table of the decision records in the index page's directory, with the title and status
+/// of each.
 fn decisions(index: &str, pages: &[(String, String)]) -> String {
     let folder = Path::new(index).parent().unwrap_or(Path::new(""));
     let mut table = String::from("| decision | state |\n|---|---|\n");
@@ -91,7 +92,7 @@ fn decisions(index: &str, pages: &[(String, String)]) -> String {
     table
 }
 
-/// Each relative link of a page leads to a file.
+/// Checks that each relative link on a page points to an existing file.
 fn links(root: &Path, path: &str, text: &str, findings: &mut Findings) {
     let folder = Path::new(path).parent().unwrap_or(Path::new(""));
     let mut in_code = false;
@@ -111,7 +112,7 @@ fn links(root: &Path, path: &str, text: &str, findings: &mut Findings) {
     }
 }
 
-/// Each page under `docs/` is named by `docs/SUMMARY.md`, the index of the manual.
+/// Checks that `docs/SUMMARY.md`, the index of the manual, lists every page under `docs/`.
 fn summary(pages: &[(String, String)], findings: &mut Findings) {
     const SUMMARY: &str = "docs/SUMMARY.md";
     let text = pages.iter().find(|(path, _)| path == SUMMARY).map_or("", |(_, text)| text);
@@ -128,7 +129,7 @@ fn summary(pages: &[(String, String)], findings: &mut Findings) {
     }
 }
 
-/// A path without `.` and `..`.
+/// Normalizes a path by resolving `.` and `..`.
 fn plain(path: &Path) -> PathBuf {
     let mut plain = PathBuf::new();
     for part in path.components() {

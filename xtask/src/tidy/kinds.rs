@@ -1,8 +1,8 @@
-//! The kinds of Kubernetes are named in one folder of the API server, so that one more costs one
-//! file there.
+//! Checks that Kubernetes kinds are named in only one directory of the API server, so that adding a
+//! kind takes one file there.
 //!
-//! Invariant: the words looked for are the resources and kinds of the facts that the server is made
-//! by.
+//! Invariant: the names searched for are the resources and kinds in the fact file that the server
+//! is built from.
 
 use std::collections::HashSet;
 use std::sync::LazyLock;
@@ -12,19 +12,19 @@ const FACTS: &str = include_str!("../../../objects/schema/facts/kubernetes-1.37"
 
 /// Files and folders of the crate that may name kinds.
 const MAY_NAME: &[&str] = &[
-    // The right to act as an account or a node is one to that kind.
+    // Impersonating a service account or a node is authorized against that resource.
     "access/impersonation.rs",
-    // The grammar of paths: a namespace stands before what is in it.
+    // Request paths put `namespaces` before namespaced resources.
     "access/path.rs",
-    // The members of a rule, one of which is called like a resource.
+    // One field of an audit rule has the same name as a resource.
     "audit/policy.rs",
     "resources/",
-    // These are answered at once and never stored.
+    // These files handle resources that are evaluated immediately and never stored.
     "rest/reviews.rs",
     "rest/verbs.rs",
     // The objects that every cluster begins with.
     "serve/bootstrap/",
-    // An event owns nothing.
+    // Validation forbids an Event as an owner.
     "validation/metadata.rs",
 ];
 
@@ -33,7 +33,7 @@ const MAY_USE: &[&str] = &["resources/", "serve/"];
 
 static WORDS: LazyLock<HashSet<&str>> = LazyLock::new(|| {
     let resources = FACTS.lines().filter_map(|line| line.strip_prefix("resource "));
-    // `apps/v1 deployments deployment Deployment …`
+    // A line looks like `apps/v1 deployments deployment Deployment …`.
     let words = resources.flat_map(|line| {
         let mut words = line.split(' ');
         [words.nth(1), words.nth(1)]
@@ -46,12 +46,12 @@ fn is_outside(path: &str, folders: &[&str]) -> bool {
     file.is_some_and(|file| !folders.iter().any(|folder| file.starts_with(folder)))
 }
 
-/// Whether a text in the code of a file is a kind or resource that the file must not know.
+/// Returns whether a string literal names a kind or resource that the file must not know.
 pub(super) fn is_foreign(path: &str, text: &str) -> bool {
     is_outside(path, MAY_NAME) && WORDS.contains(text)
 }
 
-/// Whether a file uses the folder of the kinds, and must not.
+/// Returns whether a file imports from `resources` without being allowed to.
 pub(super) fn uses_kinds(path: &str, name: &str) -> bool {
     let names_it = name == "crate::resources" || name.starts_with("crate::resources::");
     names_it && is_outside(path, MAY_USE)

@@ -1,18 +1,19 @@
-//! The pages of compatibility name suites and tests as what shows a row: whether those are there.
+//! Checks that the suites and tests that the compatibility pages cite as evidence exist.
 //!
-//! A proof is a word in backticks: `suite NAME`, which `stages/suites.rs` runs, or
-//! `folder/file::test`, a function of a file whose path ends so. Must not know: what the rows say.
+//! A citation is in backticks: either `suite NAME`, which `stages/suites.rs` must run, or
+//! `folder/file::test`, a function in a file whose path ends with `folder/file`. Must not know: the
+//! claims that the pages make.
 
 use crate::tidy::{Findings, Rule};
 
 const PAGES: &str = "docs/compatibility/";
 const STAGES: &str = "xtask/src/stages/suites.rs";
 
-/// Looks at every page of compatibility; `sources` are all files with their texts.
+/// Checks every compatibility page. `sources` holds the path and text of every file.
 pub(crate) fn check(sources: &[(String, String)], findings: &mut Findings) {
     for (path, text) in sources.iter().filter(|(path, _)| path.starts_with(PAGES)) {
         for (number, line) in text.lines().enumerate() {
-            // Between the first and the second backtick, the third and the fourth, and so on.
+            // Take the text inside each pair of backticks.
             for word in line.split('`').skip(1).step_by(2) {
                 if let Some(wrong) = wrong(word, sources) {
                     findings.add(Rule::Proof, path, number + 1, wrong);

@@ -62,7 +62,8 @@ struct SkipVisitor<'a> {
     needs: &'a KnownNeeds,
     findings: &'a mut Findings,
     in_test_code: bool,
-    /// False in a closure, an async block or a function that is not a test.
+    /// Whether a `return` here would end a test. False in a closure, an async block or a function
+    /// that is not a test.
     return_ends_test: bool,
 }
 

@@ -1,4 +1,4 @@
-//! Each rule is shown to fail on a seeded violation, and the repository itself to pass.
+//! Tests that each rule fails on a seeded violation, and that the repository itself passes.
 
 use std::path::Path;
 
@@ -25,7 +25,7 @@ fn manifest(package: &str, dependencies: &str) -> String {
     )
 }
 
-/// The workspace's manifest, with lines for its shared dependencies.
+/// Returns a workspace manifest with the given shared dependencies.
 fn workspace(dependencies: &str) -> String {
     format!(
         "[workspace]\nresolver = \"3\"\nmembers = [\"proto/messages\", \"store\", \"raft\"]\n\
@@ -33,7 +33,7 @@ fn workspace(dependencies: &str) -> String {
     )
 }
 
-/// A Rust file with a header and these lines.
+/// Returns a Rust file with a header and the given lines.
 fn file(lines: &str) -> String {
     format!("//! A seeded file.\n\n{lines}\n")
 }
@@ -44,7 +44,7 @@ fn write(root: &Path, path: &str, text: &str) {
     std::fs::write(path, text).expect("a temp file");
 }
 
-/// A page whose rows name what shows them.
+/// A compatibility page that cites tests as evidence.
 const PROVEN: &str = "docs/compatibility/proven.md";
 
 /// A small tree that breaks no rule: the crates proto, store and raft.
@@ -75,7 +75,8 @@ fn broken_rules(root: &Path) -> Vec<Rule> {
     rules
 }
 
-/// What is looked for in lines is put together here, or this file would be refused itself.
+/// Returns a file with an unfinished-work marker. The marker is assembled from parts, so that this
+/// file passes tidy.
 fn left_over() -> String {
     file(&format!("// {}{} this later", "TO", "DO"))
 }

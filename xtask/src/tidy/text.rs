@@ -1,21 +1,23 @@
-//! Rules that need only a file's lines: length, width, header, names, what was left over.
+//! Rules that need only a file's text: length, line width, header, file names and markers of
+//! unfinished work.
 
 use super::{Findings, Rule};
 
-/// Lines of a source file from which a warning is printed.
+/// The number of lines above which a source file gets a warning.
 const FILE_LINES_WARNED: usize = 600;
-/// Lines of a source file that are refused above.
+/// The maximum number of lines in a source file.
 const FILE_LINES_MAX: usize = 1000;
-/// Characters of a line.
+/// The maximum number of characters in a line.
 pub(super) const LINE_CHARS_MAX: usize = 100;
 
-/// Characters of a text (an etcd error, say) that is not broken into lines.
+/// The length from which a string literal, such as an etcd error message, exempts its line from the
+/// width limit.
 const WHOLE_TEXT_CHARS: usize = 50;
 
-/// Words of a file name that say nothing of what is in it.
+/// File and directory names that are too vague to describe their contents.
 const EMPTY_NAMES: &[&str] = &["utils", "util", "common", "helpers", "helper", "manager", "misc"];
 
-/// What marks unfinished work. In two parts, so that this file does not hold them itself.
+/// Markers of unfinished work. Each is split in two, so that this file does not match them.
 const MARKERS: &[(&str, &str)] = &[
     ("todo", "!("),
     ("unimplemented", "!("),
@@ -28,10 +30,10 @@ const MARKERS: &[(&str, &str)] = &[
     ("allow(unu", "sed"),
 ];
 
-/// Files whose very name is a word of another's interface.
+/// Paths exempt from the name rule, because the name comes from an external interface.
 const NAMED_BY_OTHERS: &[&str] = &["cluster-tools/src/util.rs", "cluster-tools/src/util"];
 
-/// Looks at the lines of a file.
+/// Checks the text of a file.
 pub(crate) fn check(path: &str, text: &str, findings: &mut Findings) {
     let code = path.ends_with(".rs") || path.ends_with(".go");
     if code {
@@ -90,7 +92,8 @@ fn width(path: &str, text: &str, findings: &mut Findings) {
     }
 }
 
-/// Whether a line holds what must stay in one piece to be searched for: an address, or a long text.
+/// Returns whether a line has a URL or a long string literal, which must stay unbroken to be
+/// searchable.
 fn has_whole_text(line: &str) -> bool {
     let text_chars = line.split('"').skip(1).step_by(2).map(|text| text.chars().count()).max();
     line.contains("://") || text_chars.is_some_and(|chars| chars >= WHOLE_TEXT_CHARS)

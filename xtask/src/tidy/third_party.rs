@@ -133,7 +133,7 @@ pub(crate) const THIRD_PARTY: &[(&str, CrateOwner)] = &[
     ("hickory-resolver", Only(&["engram"])),
     ("tikv-jemallocator", Only(&["engram"])),
     ("http-body", Only(&["server", "apiserver", "cluster_tools", "kubernetes_harness"])),
-    // The client port and `engram bench`, with no layer between them and HTTP/2.
+    // The client port and `engram bench` use HTTP/2 directly.
     ("h2", Only(&["server", "cluster_tools"])),
     ("loona-hpack", Only(&["server"])),
     ("httpdate", Only(&["server"])),
@@ -147,7 +147,7 @@ pub(crate) const THIRD_PARTY: &[(&str, CrateOwner)] = &[
     ("bcrypt", Only(&["server"])),
     ("aws-lc-rs", Only(&["credentials", "apiserver"])),
     ("hyper-rustls", Only(&["controller_runtime"])),
-    // Requests and answers by their descriptors: the gateway, and the conversations held with it.
+    // Descriptor-based encoding of requests and responses, for the gateway and its tests.
     ("prost-reflect", Only(&["server", "harness"])),
     ("tonic-reflection", Only(&["server"])),
     (
@@ -250,7 +250,8 @@ pub(crate) const THIRD_PARTY: &[(&str, CrateOwner)] = &[
             "kubernetes_harness",
         ]),
     ),
-    // Ten thousand names, most of them short: those take no memory of their own.
+    // The schema has about ten thousand mostly short names, which this stores without heap
+    // allocations.
     ("compact_str", Only(&["schema"])),
     // Digests.
     ("crc32c", Only(&["store", "store_rocks", "raft", "bbolt", "etcd_wal"])),
@@ -270,7 +271,7 @@ pub(crate) const THIRD_PARTY: &[(&str, CrateOwner)] = &[
             "harness",
         ]),
     ),
-    // Seeded where it matters (see the bans).
+    // Randomness, which must be seeded in simulated code (see the bans).
     (
         "rand",
         Only(&[
@@ -290,10 +291,10 @@ pub(crate) const THIRD_PARTY: &[(&str, CrateOwner)] = &[
     ),
     ("rand_chacha", Only(&["sim", "harness", "kubernetes_harness", "fuzz"])),
     ("hdrhistogram", Only(&["cluster_tools", "harness"])),
-    // What the standard library cannot ask of the operating system: signals to other processes, and
-    // a thread's priority.
+    // System calls that the standard library lacks: signalling other processes and setting a
+    // thread's priority.
     ("rustix", Only(&["engram", "server", "programs", "harness"])),
-    // The workshop.
+    // Development tools.
     ("syn", Only(&["xtask"])),
     ("proc-macro2", Only(&["xtask"])),
     ("walkdir", Only(&["xtask"])),
@@ -313,7 +314,7 @@ pub(crate) const THIRD_PARTY: &[(&str, CrateOwner)] = &[
     ("goldenscript", Tests(&["store", "store_rocks", "raft", "watch"])),
     ("proptest", Anyone),
     ("tempfile", Anyone),
-    // Plain words.
+    // General-purpose crates that anyone may use.
     ("prost", Anyone),
     ("bytes", Anyone),
     ("thiserror", Anyone),

@@ -1,7 +1,7 @@
-//! Refuses a type name that many files define: a search for it finds unrelated types.
+//! Rejects a type name that many files define, because searching for it would find unrelated types.
 //!
-//! Structs, enums, traits and aliases count, in tests too. Associated types do not: their trait
-//! chooses the name.
+//! Structs, enums, traits and aliases count, including in tests. Associated types do not count,
+//! because their trait chooses the name.
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -9,7 +9,7 @@ use anyhow::{Context, Result};
 
 use super::text::LINE_CHARS_MAX;
 
-/// Wraps the comments of every Rust file; gives the files that changed.
+/// Wraps the comments of every Rust file, and returns the files that changed.
 pub(crate) fn write(root: &Path) -> Result<Vec<String>> {
     let mut written = Vec::new();
     for (path, text) in super::sources(root)?.into_iter().filter(|(path, _)| path.ends_with(".rs"))
@@ -23,14 +23,15 @@ pub(crate) fn write(root: &Path) -> Result<Vec<String>> {
     Ok(written)
 }
 
-/// A paragraph of a comment: lines of one indent and mark, and how its further lines hang.
+/// A paragraph of a comment: lines with the same indent and comment marker, and the hanging indent
+/// of its continuation lines.
 struct Paragraph<'a> {
     lead: &'a str,
     hang: String,
     lines: Vec<&'a str>,
 }
 
-/// The text with its wide comments wrapped.
+/// Returns the text with its overlong comments wrapped.
 fn wrapped(text: &str) -> String {
     let mut fresh = String::new();
     let mut open: Option<Paragraph<'_>> = None;
@@ -60,20 +61,21 @@ fn wrapped(text: &str) -> String {
     fresh
 }
 
-/// A line that is a comment as a whole, as its lead (indent and mark) and what it says.
+/// Splits a whole-line comment into its lead (indent and marker) and its text. Returns `None` for
+/// other lines.
 fn split_comment(line: &str) -> Option<(&str, &str)> {
     let code = line.trim_start();
     let mark = ["//!", "///", "//"].into_iter().find(|mark| code.starts_with(mark))?;
     Some(line.split_at(line.len() - code.len() + mark.len()))
 }
 
-/// Whether a comment's line is not part of running text.
+/// Returns whether a comment line is not running text, such as a blank line, table row or heading.
 fn stands_alone(body: &str) -> bool {
     let body = body.trim();
     body.is_empty() || body.starts_with(['|', '#', '+', '┌', '│', '└']) || body.starts_with("---")
 }
 
-/// Whether it begins an item of a list.
+/// Returns whether a comment line starts a list item.
 fn starts_item(body: &str) -> bool {
     let body = body.trim_start();
     let digits = body.trim_start_matches(|c: char| c.is_ascii_digit());
@@ -82,7 +84,7 @@ fn starts_item(body: &str) -> bool {
         || (digits.len() < body.len() && digits.starts_with(". "))
 }
 
-/// The indent that the further lines of a paragraph get.
+/// Returns the hanging indent for a paragraph's continuation lines.
 fn hang(body: &str) -> String {
     let indent = body.len() - body.trim_start().len();
     let more =
@@ -90,7 +92,7 @@ fn hang(body: &str) -> String {
     " ".repeat(indent + more)
 }
 
-/// Whether a line goes on with a paragraph.
+/// Returns whether a line continues a paragraph.
 fn continues(paragraph: &Paragraph<'_>, line: &str) -> bool {
     split_comment(line).is_some_and(|(lead, body)| {
         let indent = body.len() - body.trim_start().len();

@@ -16,15 +16,16 @@ use crate::wire::{certificates, tls};
 const CHECK: &str = "certificates";
 const HOUR_S: i64 = 3600;
 const DAY_S: i64 = 24 * HOUR_S;
-/// A certificate that expires sooner than this needs an operator now.
+/// A certificate that expires within this many seconds needs immediate attention.
 const URGENT_S: i64 = 7 * DAY_S;
 
-/// A certificate that is in use.
+/// A certificate that a member or this client uses, and its expiry time.
 #[derive(Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct SeenCertificate {
-    /// Such as "the peer certificate of m1".
+    /// A description for the report, such as "the peer certificate of m1".
     pub(super) description: String,
-    /// *Units*: seconds since 1970. `None` if the certificate could not be fetched or read.
+    /// The expiry time, or `None` if the certificate could not be fetched or read. *Units*: seconds
+    /// since 1970.
     pub(super) expires_s: Option<i64>,
 }
 
@@ -52,14 +53,15 @@ pub(super) async fn fetch(global: &Global, samples: &[Sample]) -> Vec<SeenCertif
         let Some(path) = path else { continue };
         let all = tls::certificates(path).unwrap_or_default();
         let ends = all.iter().filter_map(|der| expiry_s(der));
-        // A chain needs all its certificates; a file of CAs may keep old ones.
+        // A chain is valid until its first certificate expires, but a CA bundle may keep old
+        // certificates, so its last expiry counts.
         let expires_s = if flag == "--cert" { ends.min() } else { ends.max() };
         seen.push(SeenCertificate { description: format!("the certificate of {flag}"), expires_s });
     }
     seen
 }
 
-/// Returns the certificates that a member reports, which include its CAs.
+/// Returns the certificates that a member reports in its metrics, including its CAs.
 pub(super) fn from_metrics(sample: &Sample) -> Vec<SeenCertificate> {
     let name = "engram_certificate_expiration_timestamp_seconds";
     let all = sample.metrics.iter().flat_map(|metrics| metrics.series(name));
@@ -80,12 +82,12 @@ fn expiry_s(der: &[u8]) -> Option<i64> {
     Some(credentials::certificate::validity(der)?.end - 1)
 }
 
-/// Returns whether a certificate has expired.
+/// Returns whether any of the observed certificates has expired.
 pub(super) fn any_expired(seen: &Examination, now_s: i64) -> bool {
     seen.certificates.iter().any(|one| one.expires_s.is_some_and(|end_s| end_s < now_s))
 }
 
-/// Judges all certificates.
+/// Checks the expiry of all observed certificates.
 pub(super) fn check(seen: &Examination, now_s: i64, warn_days: u32) -> Finding {
     if seen.certificates.is_empty() && seen.responding().next().is_some() {
         return Finding::well(CHECK, "no member uses TLS".to_owned());

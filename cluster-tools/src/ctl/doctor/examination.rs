@@ -1,7 +1,7 @@
-//! Tests each member, and collects all that the checks judge.
+//! Probes each member and collects all the data that the checks evaluate.
 //!
-//! Order: statuses, then the tests, then statuses and metrics again. The second look shows whether
-//! a member has caught up with the first, and which links the tests found broken.
+//! Order: statuses, then the tests, then statuses and metrics again. The second sample shows
+//! whether a member has caught up with the first sample, and which links the tests found broken.
 //!
 //! Must not know: verdicts.
 
@@ -18,17 +18,20 @@ use super::certificates::{self, SeenCertificate};
 use crate::catalogue::Id;
 use crate::{ToolError, wire};
 
-/// All that is known of a cluster.
+/// All the data that `doctor` has collected about a cluster.
 #[derive(Debug, Default)]
 pub(super) struct Examination {
-    /// Why the members could not be listed. The samples are then those of the given endpoints.
+    /// The error from listing the members, if that failed. The samples then cover the endpoints
+    /// that the user specified.
     pub(super) list_error: Option<String>,
-    /// Whether a linearizable request succeeded although members do not respond to this machine.
+    /// Whether a linearizable request succeeded although this machine cannot reach a quorum of
+    /// members.
     pub(super) is_quorum_proven: bool,
     pub(super) samples: Vec<Sample>,
-    /// *Shape*: one for each sample.
+    /// The test results of each member. *Shape*: one entry per sample, in the same order.
     pub(super) tests: Vec<MemberTests>,
-    /// The highest committed index of the first look, and the time until the second look.
+    /// The highest committed index in the first round of samples, and the time until the second
+    /// round.
     pub(super) earlier: (u64, Duration),
     pub(super) certificates: Vec<SeenCertificate>,
 }
@@ -36,15 +39,16 @@ pub(super) struct Examination {
 /// The results of one member's tests; `None` for a test that did not run.
 #[derive(Debug, Default)]
 pub(super) struct MemberTests {
-    /// How long a linearizable read took. It needs the link to the leader, and a quorum.
+    /// The duration of a linearizable read, which needs a working link to the leader and a quorum.
     pub(super) read: Option<Result<Duration, TestFailure>>,
     /// Whether this machine can connect to all peer URLs of the member.
     pub(super) peer_port: Option<Result<(), TestFailure>>,
-    /// The hash of the history up to a revision that is the same for all members.
+    /// The member's hash of the key-value history, up to a revision that is the same for all
+    /// members.
     pub(super) hash: Option<Result<pb::HashKvResponse, TestFailure>>,
 }
 
-/// Why a test failed.
+/// The error with which a test of a member failed.
 #[derive(Debug)]
 pub(super) struct TestFailure {
     pub(super) id: Id,
@@ -58,7 +62,7 @@ impl From<ToolError> for TestFailure {
 }
 
 impl Examination {
-    /// Examines the cluster.
+    /// Samples and tests all members of the cluster.
     pub(super) async fn of(global: &Global) -> Self {
         let (targets, list_error) = observe::targets(global).await;
         let first = join_all(targets.iter().map(|target| reach(global, target, &targets))).await;
@@ -81,7 +85,7 @@ impl Examination {
         Self { list_error, is_quorum_proven, samples, tests, earlier, certificates }
     }
 
-    /// Returns each member that responds, with its status and its tests.
+    /// Returns each member that responds, with its status and its test results.
     pub(super) fn responding(
         &self,
     ) -> impl Iterator<Item = (&Sample, &pb::StatusResponse, &MemberTests)> {
@@ -95,8 +99,9 @@ impl Examination {
     }
 }
 
-/// Looks at a member. If its first client URL fails, tries its other ones and the given endpoints
-/// that are no member's, because a tunnel or a port mapping may be the only way to it.
+/// Samples a member. If its first client URL fails, tries its other URLs and the user's endpoints
+/// that belong to no member, because a tunnel or a port mapping may be the only route to the
+/// member.
 async fn reach(global: &Global, target: &ObservedTarget, all: &[ObservedTarget]) -> Sample {
     let sample = observe::sample(global, target).await;
     let (Err(_), Some(member)) = (&sample.status, &target.member) else { return sample };
@@ -115,7 +120,7 @@ async fn reach(global: &Global, target: &ObservedTarget, all: &[ObservedTarget])
 
 async fn has_quorum(global: &Global) -> bool {
     let Ok(wire) = global.channel().await else { return false };
-    // Compat: etcd 3.4 lists its members without a quorum, so this is a read of a key.
+    // Compat: etcd 3.4 lists its members even without a quorum, so the test reads a key instead.
     !wire.lacks_leader().await && timed_read(global, wire).await.is_ok()
 }
 
@@ -124,7 +129,7 @@ async fn test(global: &Global, sample: &Sample, revision: Option<i64>) -> Member
         return MemberTests::default();
     };
     let calls = async {
-        // A learner serves neither call.
+        // A learner serves neither linearizable reads nor hash requests.
         if status.is_learner {
             return (None, None);
         }
@@ -132,7 +137,7 @@ async fn test(global: &Global, sample: &Sample, revision: Option<i64>) -> Member
             0 => Err(TestFailure { id: Id::NoLeader, reason: "it has no leader".to_owned() }),
             _ => read(global, endpoint).await.map_err(TestFailure::from),
         };
-        // Order: a hash keeps the member busy, so it must not run during the timed read.
+        // Order: computing a hash keeps the member busy, so it must not run during the timed read.
         let Some(revision) = revision else { return (Some(read), None) };
         (Some(read), Some(hash_of(global, endpoint, revision).await.map_err(TestFailure::from)))
     };
@@ -151,7 +156,8 @@ async fn timed_read(global: &Global, wire: wire::Wire) -> Result<Duration, ToolE
     let request = pb::RangeRequest { key: "health".into(), ..pb::RangeRequest::default() };
     let began = Instant::now();
     match client.range(request).await {
-        // A member checks permissions after it has reached its quorum.
+        // A member checks permissions after it has reached a quorum, so a denied read counts as
+        // success.
         Err(status) if status.code() != Code::PermissionDenied => Err(status.into()),
         _ => Ok(began.elapsed()),
     }

@@ -1,11 +1,11 @@
-//! What a check found.
+//! The result of one check of `doctor`.
 
 use super::super::show::{Doc, MapBuilder};
 
-/// How bad it is; the order is that of badness.
+/// The severity of a finding, ordered from least to most severe.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum DoctorVerdict {
-    /// The check could not be made, which by itself is no fault of the cluster.
+    /// The check could not be run, which in itself does not indicate a problem in the cluster.
     Skipped,
     Well,
     Warning,
@@ -22,7 +22,7 @@ impl DoctorVerdict {
         }
     }
 
-    /// The exit code of a doctor whose worst finding this is.
+    /// Returns the exit code of `doctor` when this is its most severe verdict.
     pub(super) fn exit_code(self) -> u8 {
         match self {
             Self::Skipped | Self::Well => 0,
@@ -32,7 +32,7 @@ impl DoctorVerdict {
     }
 }
 
-/// Verdict, evidence and the next command.
+/// The result of a check: its verdict, the evidence and the recommended next step.
 #[derive(Debug)]
 pub(super) struct Finding {
     pub(super) check: &'static str,
@@ -50,7 +50,7 @@ impl Finding {
         Self { verdict: DoctorVerdict::Skipped, ..Self::well(check, evidence) }
     }
 
-    /// The finding of a check that reached no member.
+    /// Returns the finding for a check that could not reach any member.
     pub(super) fn unchecked(check: &'static str) -> Self {
         Self::skipped(check, "no member could be checked".to_owned())
     }
@@ -73,8 +73,9 @@ impl Finding {
         self.verdict > DoctorVerdict::Well
     }
 
-    /// Merges the findings for several members: the worst verdict, with the evidence of each part
-    /// that is not well. The result is well only if at least one part is; `well` is its evidence.
+    /// Merges the findings for several members into one that has the worst verdict and the evidence
+    /// of every part that is not OK. The result is OK only if at least one part is OK; its evidence
+    /// then starts with `well`.
     pub(super) fn worst(check: &'static str, parts: Vec<Finding>, well: String) -> Self {
         let Some(verdict) = parts.iter().map(|part| part.verdict).max() else {
             return Self::unchecked(check);

@@ -1,7 +1,8 @@
-//! Judges who is up, whether there is a quorum, and what to do about its loss.
+//! Checks which members are up and whether there is a quorum, and advises how to recover a lost
+//! quorum.
 //!
-//! Invariant: `--force-new-cluster` and a restore are advised only if nothing shows that most
-//! voters run, and only after the steps that lose nothing.
+//! Invariant: `--force-new-cluster` and a restore are advised only if nothing indicates that a
+//! majority of voters is running, and only after the steps that lose no data.
 
 use tonic::Code;
 
@@ -17,7 +18,7 @@ const SEE_QUORUM: &str = "see the check `quorum`, then the log of each member th
 const UNUSABLE: &str =
     "the other members run but cannot be used: see the checks `members` and `links`";
 
-/// Checks that each member responds, and as itself.
+/// Checks that each member responds, and that the response carries that member's ID.
 pub(super) fn members(seen: &Examination) -> Finding {
     let unlisted = seen.list_error.iter().map(|why| {
         let finding = Finding::bad("members", format!("the member list cannot be read: {why}"));
@@ -83,7 +84,7 @@ fn access_advice(error: &str) -> Option<&'static str> {
     (is_login || is_port).then(|| catalogue::entry(id).next)
 }
 
-/// Returns whether anything shows that the member's process runs.
+/// Returns whether there is any evidence that the member's process is running.
 fn runs(sample: &Sample) -> bool {
     let error = sample.status.as_ref().err();
     error.is_none_or(|error| access_advice(error).is_some() || sample.reports_leader().is_some())
@@ -95,7 +96,7 @@ fn is_stalled(tests: &MemberTests) -> bool {
     matches!(&tests.read, Some(Err(failure)) if stalls.contains(&failure.id))
 }
 
-/// Counts the voters that serve.
+/// Checks whether enough voters are serving for a quorum, and how many more may fail.
 pub(super) fn quorum(seen: &Examination, now_s: i64) -> Finding {
     let responds = seen.responding().next().is_some();
     if seen.list_error.is_some() && responds {
@@ -138,7 +139,7 @@ fn recovery_steps(seen: &Examination, now_s: i64) -> String {
     let down: Vec<_> = voters().filter(|sample| !runs(sample)).map(Sample::name).collect();
     let access = errors().find_map(|(_, error)| access_advice(error));
     let has_leader = voters().any(|sample| sample.reports_leader() == Some(true));
-    // Without the member list, the given endpoints may be a minority.
+    // Without the member list, the user's endpoints may cover only a minority of the voters.
     let knows_voters = seen.list_error.is_none() || access.is_some();
     if has_leader || (knows_voters && voters().count() - down.len() >= quorum) {
         let network = "enough members run, so keep their data: check the network between their \
@@ -146,7 +147,7 @@ fn recovery_steps(seen: &Examination, now_s: i64) -> String {
         let step = if any_expired(seen, now_s) { RENEW } else { access.unwrap_or(network) };
         return step.to_owned();
     }
-    // A member with damaged files does not start again.
+    // A member with damaged files would not restart, so it cannot be the survivor.
     let survivors = voters().filter(|sample| !is_damaged(sample));
     let survivors = survivors.filter_map(|sample| Some((sample, committed_index(sample)?)));
     let survivor = survivors.max_by_key(|(_, index)| *index);
@@ -195,7 +196,7 @@ pub(super) fn leader(seen: &Examination) -> Finding {
     }
 }
 
-/// Reports members that wait for their promotion.
+/// Reports learners that have not been promoted yet.
 pub(super) fn learners(seen: &Examination) -> Finding {
     let learners = seen.samples.iter().filter(|sample| !sample.votes()).map(Sample::name);
     let learners: Vec<_> = learners.collect();
@@ -209,7 +210,7 @@ pub(super) fn learners(seen: &Examination) -> Finding {
     }
 }
 
-/// Checks that the members' versions are close enough.
+/// Checks that all members run the same version. A skew of over one minor version is a fault.
 pub(super) fn versions(seen: &Examination) -> Finding {
     let mut all: Vec<_> = seen.responding().map(|(_, status, _)| status.version.clone()).collect();
     all.sort();

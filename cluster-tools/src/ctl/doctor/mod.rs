@@ -1,8 +1,8 @@
-//! `doctor`: looks for trouble and says for each finding the verdict, the evidence and the next
-//! command.
+//! `doctor`: checks a cluster for problems, and reports the verdict, the evidence and the next
+//! command for each finding.
 //!
-//! Invariants: it only reads; a check that reached no member is skipped, never ok; each verdict is
-//! a function of the examination, so that each has a test.
+//! Invariants: the command only reads; a check that reached no member is skipped, never OK; each
+//! verdict is a pure function of the examination, so that each can be tested.
 //!
 //! Must not know: how to repair anything.
 
@@ -28,7 +28,7 @@ use finding::{DoctorVerdict, Finding};
 /// Options of `doctor`.
 #[derive(Debug, Args)]
 pub(crate) struct Doctor {
-    /// Certificates that end within so many days are a warning.
+    /// Warn about certificates that expire within this many days.
     #[arg(long, default_value_t = 30)]
     certificate_days: u32,
     /// Show only warnings and faults.
@@ -78,7 +78,7 @@ fn summary(findings: &[Finding], worst: DoctorVerdict) -> String {
     }
 }
 
-/// Returns all findings, in the order in which an operator asks.
+/// Runs all checks and returns their findings, in the order in which an operator would investigate.
 fn judge(seen: &Examination, now_s: i64, certificate_days: u32) -> Vec<Finding> {
     vec![
         membership::members(seen),
@@ -102,7 +102,7 @@ fn judge(seen: &Examination, now_s: i64, certificate_days: u32) -> Vec<Finding> 
 }
 
 impl Finding {
-    /// For `simple`: one line, fields parted by tabs.
+    /// Formats the finding for the `simple` output format: one line of tab-separated fields.
     fn line(&self) -> String {
         let next = self.next.as_deref().unwrap_or_default();
         format!("{}\t{}\t{}\t{next}\n", self.verdict.word(), self.check, self.evidence)

@@ -1,4 +1,4 @@
-//! Judges whether each member serves, reaches the others and keeps up with them.
+//! Checks whether each member serves reads, reaches the other members and keeps up with them.
 
 use std::time::Duration;
 
@@ -6,16 +6,18 @@ use super::super::observe::Sample;
 use super::examination::Examination;
 use super::finding::Finding;
 
-/// A read that takes longer, or a member that is further behind, is a warning.
+/// The warning threshold for the duration of a read, and for the time that a member lags behind.
 const SLOW: Duration = Duration::from_secs(1);
-/// *Units*: entries. etcd rejects writes at a gap of 5000.
+/// The apply lag at which a member gets a warning. etcd rejects writes at a gap of 5000. *Units*:
+/// entries.
 const LAG_WARNING: u64 = 1000;
 const LAG_BAD: u64 = 5000;
-/// The `Date` header, which shows a member's clock, has whole seconds.
+/// The clock skew in seconds that causes a warning. A member's clock is read from the `Date`
+/// header, which has a resolution of one second.
 const CLOCK_WARNING_S: f64 = 2.0;
 const CLOCK_BAD_S: f64 = 60.0;
 
-/// Judges the linearizable read of each voter.
+/// Checks the result and the duration of each voter's linearizable read.
 pub(super) fn reads(seen: &Examination) -> Finding {
     let next = "see the checks `quorum`, `links`, `lag` and `storage`, then the member's log";
     let parts = seen.responding().filter_map(|(sample, _, tests)| {
@@ -37,7 +39,7 @@ pub(super) fn reads(seen: &Examination) -> Finding {
     Finding::worst("reads", parts, well)
 }
 
-/// Judges the links between the members that respond, and their peer ports.
+/// Checks the network links between the responding members, and their peer ports.
 pub(super) fn links(seen: &Examination) -> Finding {
     if seen.list_error.is_none() && seen.samples.len() == 1 && seen.responding().count() == 1 {
         return Finding::well("links", "a single member has none".to_owned());
@@ -47,13 +49,15 @@ pub(super) fn links(seen: &Examination) -> Finding {
     for (from, status, tests) in seen.responding() {
         for (to, ..) in seen.responding().filter(|(to, ..)| to.id() != from.id()) {
             let works = if to.id() == Some(status.leader) {
-                // The read went over this link, but a failed read may have another cause.
+                // A successful read proves that the link to the leader works. A failed read may
+                // have another cause, so the member's own report decides.
                 tests
                     .read
                     .as_ref()
                     .and_then(|read| read.as_ref().map_or(reports(from, to), |_| Some(true)))
             } else {
-                // Engram's followers do not call each other, so their reports are out of date.
+                // Engram's followers do not contact each other, so their reports about each other
+                // are stale.
                 let is_engram = from.metric("engram_build_info").is_some();
                 reports(from, to).filter(|_| !is_engram || from.id() == Some(status.leader))
             };
@@ -68,7 +72,8 @@ pub(super) fn links(seen: &Examination) -> Finding {
         || seen.responding().filter_map(|(it, _, tests)| Some((it, tests.peer_port.as_ref()?)));
     let open = ports().filter(|(_, port)| port.is_ok()).count();
     let well = format!("{} links in use work; this machine reaches {open} peer ports", parts.len());
-    // A machine that reaches no peer port is outside the members' network, which is no fault.
+    // If this machine reaches no peer port at all, it is outside the members' network, which is not
+    // a fault.
     for (sample, port) in ports().filter(|_| open > 0) {
         if let Err(failure) = port {
             let text = format!("the peer port of {} is closed ({})", sample.name(), failure.reason);
@@ -81,14 +86,14 @@ pub(super) fn links(seen: &Examination) -> Finding {
     Finding::worst("links", parts, well)
 }
 
-/// Returns whether `from` reports that it reaches `to`.
+/// Returns whether the metrics of member `from` show an active connection to member `to`.
 fn reports(from: &Sample, to: &Sample) -> Option<bool> {
     let remote = format!("{:x}", to.id()?);
     let active = from.metrics.as_ref()?.labelled("etcd_network_active_peers", "Remote", &remote)?;
     Some(active > 0.0)
 }
 
-/// Checks that each member has applied the entries that were committed at the first look.
+/// Checks that each member has applied the entries that were committed when it was first sampled.
 pub(super) fn lag(seen: &Examination) -> Finding {
     let (committed, waited) = seen.earlier;
     let behind = |applied: u64| committed.saturating_sub(applied);
@@ -99,7 +104,8 @@ pub(super) fn lag(seen: &Examination) -> Finding {
         match lag {
             LAG_BAD.. => Finding::bad("lag", text).next(next),
             LAG_WARNING.. => Finding::warning("lag", text).next(next),
-            // A few entries can hold many megabytes.
+            // Even a small lag matters if it persists, because a few entries can hold many
+            // megabytes.
             1.. if waited > SLOW => {
                 let text = format!("{text} after {:.1} s", waited.as_secs_f64());
                 Finding::warning("lag", text).next(next)

@@ -1,4 +1,4 @@
-//! Judges the members' disks and data.
+//! Checks the members' disks and data.
 
 use std::time::Duration;
 
@@ -10,13 +10,14 @@ use super::examination::Examination;
 use super::finding::Finding;
 use crate::catalogue::Id;
 
-/// *Source*: the first bound of the histogram above the 100 ms of the alert `EngramSlowDisk`.
+/// The fsync duration that causes a warning. *Source*: the first histogram bucket above the 100 ms
+/// threshold of the alert `EngramSlowDisk`.
 const SYNC_WARNING: Duration = Duration::from_millis(128);
 const SYNC_BAD: Duration = Duration::from_millis(1024);
-/// *Units*: percent of the quota.
+/// The database size that causes a warning. *Units*: percent of the quota.
 const QUOTA_WARNING: u64 = 80;
 const QUOTA_BAD: u64 = 95;
-/// A smaller database is not worth a defragmentation.
+/// The database size below which defragmenting is not worthwhile.
 const FRAGMENTS_BYTES_MIN: i64 = 100 << 20;
 
 /// Reports members whose disk hangs or whose files are damaged.
@@ -54,7 +55,8 @@ pub(super) fn is_damaged(sample: &Sample) -> bool {
     fault().is_some_and(|fault| fault > 0.0)
 }
 
-/// Returns how to get rid of a damaged member. It votes while it runs, and does not start again.
+/// Returns advice on how to replace a damaged member. Such a member still votes while it is
+/// running, but would not restart.
 fn replace(seen: &Examination, damaged: &Sample) -> String {
     let name = damaged.name();
     let command = format!("`engram ctl member replace {name} --name NAME --peer-urls URL`");
@@ -74,11 +76,12 @@ fn replace(seen: &Examination, damaged: &Sample) -> String {
     }
 }
 
-/// Judges how long the log's syncs have taken since each member started.
+/// Checks the duration of the log's fsyncs since each member started.
 pub(super) fn syncs(seen: &Examination) -> Finding {
     const NAME: &str = "etcd_disk_wal_fsync_duration_seconds";
     let parts = seen.responding().map(|(sample, ..)| {
-        // With few syncs, the 99th percentile is merely the slowest one.
+        // With few syncs, the 99th percentile is just the slowest sync, so the median is used
+        // instead.
         let has_many = sample.metric(&format!("{NAME}_count")).is_some_and(|count| count >= 100.0);
         let (share, which) = if has_many { (0.99, "1 in 100") } else { (0.5, "half of the") };
         let bound = sample.metrics.as_ref().and_then(|metrics| metrics.quantile(NAME, share));
@@ -101,7 +104,7 @@ pub(super) fn syncs(seen: &Examination) -> Finding {
     Finding::worst("disk", parts.collect(), well)
 }
 
-/// Judges the free space of each member's volumes.
+/// Checks the free space on each member's volumes.
 pub(super) fn space(seen: &Examination) -> Finding {
     let parts = seen.responding().flat_map(|(sample, ..)| {
         let volumes = sample.metrics.iter().flat_map(|it| it.series("engram_disk_available_bytes"));
@@ -131,7 +134,7 @@ fn volume(sample: &Sample, available: &Series) -> Option<Finding> {
     })
 }
 
-/// Judges how much of its quota each member uses.
+/// Checks how much of its quota each member uses.
 pub(super) fn quota(seen: &Examination) -> Finding {
     let mut most = 0;
     let parts = seen.responding().map(|(sample, status, _)| {
@@ -153,7 +156,7 @@ pub(super) fn quota(seen: &Examination) -> Finding {
     Finding::worst("quota", parts, format!("at most {most} % is used"))
 }
 
-/// Reports large databases that are mostly unused.
+/// Reports large databases that consist mostly of unused space.
 pub(super) fn fragments(seen: &Examination) -> Finding {
     let parts = seen.responding().map(|(sample, status, _)| {
         let size = |size: i64| bytes(u64::try_from(size).unwrap_or(0));
@@ -169,7 +172,7 @@ pub(super) fn fragments(seen: &Examination) -> Finding {
     Finding::worst("fragments", parts.collect(), "no database is mostly empty".to_owned())
 }
 
-/// Reports the alarms that are raised.
+/// Reports active alarms.
 pub(super) fn alarms(seen: &Examination) -> Finding {
     if seen.responding().next().is_none() {
         return Finding::unchecked("alarms");
@@ -200,7 +203,8 @@ pub(super) fn hashes(seen: &Examination) -> Finding {
             Some(Ok(hash)) => found.push((name, hash)),
             Some(Err(failure)) => {
                 let text = format!("{name} could not compute its hash ({})", failure.reason);
-                // A large database takes long, and a compaction may overtake the revision.
+                // These failures are not faults: hashing a large database can time out, and a
+                // compaction may remove the requested revision.
                 let harmless = [Id::Timeout, Id::NoLeader, Id::Compacted, Id::PermissionDenied];
                 parts.push(match harmless.contains(&failure.id) {
                     true => Finding::skipped("hashes", text),

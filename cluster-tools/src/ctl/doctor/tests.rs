@@ -1,4 +1,4 @@
-//! The verdicts and the advice of `doctor` for tables of observations.
+//! Table-driven tests of the verdicts and advice that `doctor` gives for a set of observations.
 
 use std::time::{Duration, Instant};
 
@@ -14,9 +14,9 @@ const NOW_S: i64 = 1_000_000_000;
 const REFUSED: &str = "cannot reach it: Connection refused (os error 111)";
 const FREE: &str = "engram_disk_available_bytes{volume=\"data\"}";
 
-/// Returns the metrics of a healthy member. `first` takes precedence over them.
+/// Returns the metrics of a healthy member. The series in `first` override the defaults.
 fn metrics(id: u64, first: &str) -> ScrapedMetrics {
-    // Only the leader has called the others.
+    // Only the leader has contacted the other members, so only it reports active peers.
     let active = u8::from(id == 1);
     ScrapedMetrics::parse(&format!(
         "{first}\nengram_build_info 1\n\
@@ -33,7 +33,7 @@ fn metrics(id: u64, first: &str) -> ScrapedMetrics {
     ))
 }
 
-/// Returns the members m1 to m3, of which m1 leads.
+/// Returns the examination of a healthy cluster with the members m1 to m3 and m1 as the leader.
 fn healthy() -> Examination {
     let sample = |id| Sample {
         target: ObservedTarget {
@@ -71,7 +71,7 @@ fn failure<T>(id: Id) -> Option<Result<T, TestFailure>> {
     Some(Err(TestFailure { id, reason: format!("{id:?}") }))
 }
 
-/// Changes of an examination. Members are given by id.
+/// Test helpers that inject faults into an examination. Members are identified by ID.
 impl Examination {
     fn status(&mut self, id: usize) -> &mut StatusResponse {
         self.samples[id - 1].status.as_mut().expect("it responds")
@@ -111,7 +111,8 @@ fn findings(fault: FaultSetup) -> Vec<Finding> {
     super::judge(&seen, NOW_S, 30)
 }
 
-/// Asserts which checks complain, as `verdict check`, and that their lines contain `text`.
+/// Asserts, for each fault, which checks need attention (each written as `verdict check`), and that
+/// their output contains `text`.
 fn assert_reports(rows: &[(FaultSetup, &str, &str)]) {
     for (fault, expected, text) in rows {
         let mut found = findings(*fault);

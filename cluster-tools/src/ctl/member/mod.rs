@@ -1,6 +1,6 @@
 //! `member list | add | remove | update | promote | replace`.
 //!
-//! Must not know: how the members agree.
+//! Must not know: how the members reach consensus.
 
 pub(crate) mod names;
 mod replace;
@@ -18,26 +18,26 @@ use super::show::table::or_dash;
 use super::show::{self, Table};
 use crate::ToolError;
 
-/// The verbs of `member`.
+/// The subcommands of `member`.
 #[derive(Debug, Subcommand)]
 pub(crate) enum MemberVerb {
     /// List the members.
     List(List),
-    /// Add a member, which is then started with the variables printed.
+    /// Add a member, and print the environment variables to start it with.
     Add(Add),
     /// Remove a member.
     Remove(OfMember),
     /// Change a member's peer URLs.
     Update(Update),
-    /// Make a learner that is in sync a voting member.
+    /// Promote a learner that has caught up to a voting member.
     Promote(OfMember),
-    /// Replace a member by a new one without risk to the quorum.
+    /// Replace a member with a new one without risking the quorum.
     ///
-    /// Adds a learner, says how to start it, waits until it is in sync, promotes it and removes
-    /// the old one. Each step is checked first and refused where it could lose the quorum. When it
-    /// is interrupted, the same command goes on where it stopped; --rollback takes the learner
-    /// away again. A member that is down may be replaced at its own peer URLs: it is then removed
-    /// first.
+    /// Adds a learner, prints the command that starts it, waits until it is in sync, promotes it
+    /// and removes the old member. Each step is checked first, and rejected if it could lose the
+    /// quorum. After an interruption, run the same command again to resume; --rollback removes the
+    /// learner instead. A member that is down can be replaced at its own peer URLs, in which case
+    /// it is removed first.
     Replace(replace::Replace),
 }
 
@@ -54,18 +54,18 @@ pub(crate) struct List {
 pub(crate) struct Add {
     /// The new member's name.
     name: String,
-    /// Its peer URLs, separated by commas.
+    /// The new member's comma-separated peer URLs.
     #[arg(long, required = true, value_delimiter = ',')]
     peer_urls: Vec<String>,
-    /// It does not vote until it is promoted.
+    /// Add the member as a learner, which does not vote until it is promoted.
     #[arg(long)]
     learner: bool,
 }
 
-/// A member by its id or name.
+/// The argument of commands that take a member's ID or name.
 #[derive(Debug, Args)]
 pub(crate) struct OfMember {
-    /// The member's name, or its id in hexadecimal.
+    /// The member's name, or its ID in hexadecimal.
     member: String,
 }
 
@@ -74,7 +74,7 @@ pub(crate) struct OfMember {
 pub(crate) struct Update {
     #[command(flatten)]
     member: OfMember,
-    /// Its new peer URLs, separated by commas.
+    /// The member's new comma-separated peer URLs.
     #[arg(long, required = true, value_delimiter = ',')]
     peer_urls: Vec<String>,
 }
@@ -160,7 +160,8 @@ async fn add(
     ))
 }
 
-/// The value of `--initial-cluster` for a member that joins: every member by name and URL.
+/// Returns the value of `--initial-cluster` for a joining member: the name and peer URLs of every
+/// member.
 fn initial_cluster(members: &[pb::Member], joining: u64, name: &str) -> String {
     let pairs = members.iter().flat_map(|member| {
         let name = if member.id == joining { name } else { &member.name };

@@ -1,7 +1,7 @@
-//! Translates between the names and the ids of members.
+//! Translates between the names and the IDs of members.
 //!
-//! Invariant: a word that is one member's id and another member's name means the id, as it does
-//! for etcdctl.
+//! Invariant: an argument that matches one member's ID and another member's name selects by ID, as
+//! in etcdctl.
 
 use proto::etcdserverpb as pb;
 use services::etcdserverpb::cluster_client::ClusterClient;
@@ -13,12 +13,13 @@ use crate::catalogue::Id;
 use crate::wire::Wire;
 use crate::{CalledAs, ToolError};
 
-/// The names for the last column of a table, if it gets that column.
+/// The member names for a table's trailing NAME column, or `None` if the table has no such column.
 #[derive(Debug)]
 pub(crate) struct MemberNames(Option<Vec<pb::Member>>);
 
 impl MemberNames {
-    /// Fetches the names if the output is a table of `engram ctl`. A failure leaves them blank.
+    /// Fetches the member names if the output is a table of `engram ctl`. On failure the names are
+    /// left blank.
     pub(crate) async fn for_table(global: &Global) -> Self {
         if global.called != CalledAs::Engram || !global.output.is_table() {
             return Self(None);
@@ -27,13 +28,14 @@ impl MemberNames {
         Self(Some(members.await.unwrap_or_default()))
     }
 
-    /// Returns a table with these columns, and NAME after them so that no column moves.
+    /// Returns a table with the given columns. NAME is added last, so that the other columns keep
+    /// their positions.
     pub(crate) fn table(&self, headers: &[&'static str]) -> Table {
         let name = self.0.as_ref().map(|_| "NAME");
         Table::new(&headers.iter().copied().chain(name).collect::<Vec<_>>())
     }
 
-    /// Returns a member's cell in the column NAME.
+    /// Returns the text of the NAME column for a member.
     pub(crate) fn cell(&self, id: u64) -> String {
         let member = self.0.iter().flatten().find(|member| member.id == id);
         or_dash(member.map_or("", |member| &member.name))
@@ -45,10 +47,10 @@ async fn list(wire: &Wire, linearizable: bool) -> Result<Vec<pb::Member>, ToolEr
     Ok(client.member_list(pb::MemberListRequest { linearizable }).await?.into_inner().members)
 }
 
-/// Returns the id of the member with this id or name. An unknown id is left for the server to
+/// Returns the ID of the member with this ID or name. An unknown ID is passed on for the server to
 /// reject.
 ///
-/// *Errors*: `MemberNotFound` for an unknown name, and those of [`find`].
+/// *Errors*: `MemberNotFound` for an unknown name, and the errors of [`find`].
 pub(crate) async fn resolve(wire: &Wire, wanted: &str) -> Result<u64, ToolError> {
     let id = u64::from_str_radix(wanted, 16).ok();
     if let Some(id) = id {
@@ -57,7 +59,8 @@ pub(crate) async fn resolve(wire: &Wire, wanted: &str) -> Result<u64, ToolError>
             return Ok(id);
         }
     }
-    // Only a current list shows which member has a name: it may have been replaced.
+    // Resolve the name with a linearizable list, because the member with that name may have been
+    // replaced.
     let members = list(wire, true).await?;
     find(&members, wanted)?.map(|member| member.id).or(id).ok_or_else(|| {
         ToolError::of(Id::MemberNotFound, format!("no member has the id or name {wanted:?}"))

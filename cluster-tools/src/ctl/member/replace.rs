@@ -1,14 +1,14 @@
-//! `member replace`: replaces an old member with a new one, so that the quorum never depends on an
-//! unproven member.
+//! `member replace`: replaces an old member with a new one, so that the quorum never depends on a
+//! member that has not caught up.
 //!
-//! Order: add a learner, wait, promote it, move leadership off the old member, remove that. If the
-//! server refuses to add a member while another is dead, as etcd does, the dead member is removed
-//! first: this only requires as many healthy members as before. So is a dead member whose peer URL
-//! the new one takes.
+//! Order: add a learner, wait for it, promote it, move the leadership off the old member, and
+//! remove the old member. If the server rejects adding a member while another is down, as etcd
+//! does, the dead member is removed first, which requires no more healthy members than before. A
+//! dead member is also removed first if the new member takes its peer URL.
 //!
 //! Invariants: the healthy voters are counted before each step, and a step that could leave fewer
-//! than a majority is refused; all progress is kept in the member list itself, so the same command
-//! continues an interrupted run and `--rollback` undoes it.
+//! than a majority is rejected; all progress is kept in the member list itself, so the same command
+//! resumes an interrupted run and `--rollback` undoes it.
 
 use std::time::{Duration, Instant};
 
@@ -30,48 +30,49 @@ use super::table;
 use crate::ToolError;
 use crate::catalogue::Id;
 
-/// Time between two looks at the new member.
+/// The interval at which the new member's progress is polled and failed steps are retried.
 const POLL: Duration = Duration::from_millis(500);
 
 /// Options of `member replace`.
 #[derive(Debug, Clone, Args)]
 pub(crate) struct Replace {
-    /// The member to go, by its id in hexadecimal or its name.
+    /// The member to replace: its ID in hexadecimal, or its name.
     old: String,
     /// The new member's name.
     #[arg(long)]
     name: String,
-    /// The new member's peer URLs, separated by commas.
+    /// The new member's comma-separated peer URLs.
     #[arg(long, required = true, value_delimiter = ',')]
     peer_urls: Vec<String>,
-    /// The new member's client URLs, for the command printed [default: the old member's if the
-    /// peer URLs stay, else its peer host with port 2379].
+    /// The new member's client URLs, used in the printed start command [default: the old member's
+    /// if the peer URLs are reused, otherwise the peer host with port 2379].
     #[arg(long, value_delimiter = ',')]
     client_urls: Vec<String>,
-    /// How long to wait for the new member to be in sync.
+    /// How long to wait for the new member to catch up.
     #[arg(long, default_value = "10m", value_parser = parse_duration)]
     timeout: Duration,
-    /// Take the new member away again, as long as it is a learner.
+    /// Undo an unfinished replacement by removing the new member, if it is still a learner.
     #[arg(long)]
     rollback: bool,
 }
 
-/// How many voters there are and which of them answer.
+/// The number of voting members, and how many of them are healthy.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 struct Margin {
     voters: usize,
     healthy: usize,
 }
 
-/// The members of a majority.
+/// Returns the number of voters that form a majority.
 pub(crate) fn quorum(voters: usize) -> usize {
     voters / 2 + 1
 }
 
 impl Margin {
-    /// Whether a new healthy voter may be added and `old` be removed behind it.
+    /// Checks that a quorum remains while a healthy voter is added and the old member is then
+    /// removed.
     ///
-    /// *Errors*: `QuorumAtRisk` with the figures.
+    /// *Errors*: `QuorumAtRisk`, with the member counts in the message.
     fn allows(self, old_is_healthy: bool) -> Result<(), ToolError> {
         let Self { voters, healthy } = self;
         let risk = |what: String| Err(ToolError::of(Id::QuorumAtRisk, what));
@@ -81,7 +82,7 @@ impl Margin {
                 quorum(voters)
             ));
         }
-        // Between promotion and removal there is one voter more.
+        // Between the promotion and the removal, the cluster has one extra voter.
         if healthy + 1 < quorum(voters + 1) {
             return risk(format!(
                 "after the promotion {} of {} voting members would answer, {} are needed",
@@ -120,7 +121,8 @@ pub(super) async fn run(global: &Global, replace: Replace) -> Result<(), ToolErr
     let mut old = find(&members, &replace.old)?;
     let mut new = members.iter().find(|member| same_urls(&member.peer_urls, &replace.peer_urls));
     if let Some(holder) = old.filter(|old| new.is_some_and(|new| new.id == old.id)) {
-        // An interrupted run may have added it, under the old member's name and address.
+        // The member at these peer URLs may be the new one: an interrupted run may have added it
+        // with the old member's name and address.
         let is_new = holder.is_learner
             && holder.name == replace.name
             && (replace.rollback || drill.responds(holder).await);
@@ -177,9 +179,11 @@ fn same_urls(one: &[String], other: &[String]) -> bool {
 }
 
 impl Drill<'_> {
-    /// The members now; their endpoints are remembered, for the one given may be the old one.
+    /// Returns the current members and adds their client URLs to the endpoints, because the user's
+    /// endpoint may be the member that is being removed.
     async fn members(&mut self) -> Result<Vec<pb::Member>, ToolError> {
-        // Without a quorum a member's own list must do: it is what the refusal is reckoned from.
+        // Without a quorum this falls back to a member's local list, which is enough to explain why
+        // the replacement is rejected.
         let members = observe::list(&self.global).await?;
         for url in members.iter().flat_map(|member| &member.client_urls) {
             if !self.global.endpoints.contains(url) {
@@ -193,7 +197,7 @@ impl Drill<'_> {
         Ok(ClusterClient::new(self.global.channel().await?))
     }
 
-    /// Counts the voters that answer and know a leader.
+    /// Counts the voters that respond and know a leader, and also returns their IDs.
     async fn healthy(&self, members: &[pb::Member]) -> (Margin, Vec<u64>) {
         let voters: Vec<_> = members.iter().filter(|member| !member.is_learner).collect();
         let global = &self.global;
@@ -236,7 +240,8 @@ impl Drill<'_> {
         Ok(true)
     }
 
-    /// Adds the learner; says too whether the old member had to go before.
+    /// Adds the new member as a learner. Also returns whether the old member had to be removed
+    /// first.
     async fn add(
         &mut self,
         members: &[pb::Member],
@@ -244,7 +249,7 @@ impl Drill<'_> {
     ) -> Result<(pb::Member, bool), ToolError> {
         let (margin, well) = self.healthy(members).await;
         let old_is_well = well.contains(&old.id);
-        // A learner that goes does not count in any majority.
+        // A learner does not count toward the quorum, so replacing one needs no check.
         if !old.is_learner {
             margin.allows(old_is_well)?;
         }
@@ -270,7 +275,8 @@ impl Drill<'_> {
                     self.remove(old, 0).await?;
                     old_is_gone = true;
                 }
-                // etcd wants five seconds in which all members were connected.
+                // Retry, because etcd requires that all members have been connected for five
+                // seconds.
                 Err(status) if is_passing(&status) => {}
                 Err(status) => return Err(status.into()),
             }
@@ -320,7 +326,8 @@ impl Drill<'_> {
                 Err(status)
                     if status.message().contains("only promote a learner member which is in")
                         || is_passing(&status) => {}
-                // Another client promoted it, or the response to our own request was lost.
+                // Another client has promoted the learner, or the response to an earlier request
+                // was lost.
                 Err(status) if status.message().ends_with("can only promote a learner member") => {
                     return Ok(());
                 }
@@ -330,7 +337,7 @@ impl Drill<'_> {
         }
     }
 
-    /// How far the new member is, in words.
+    /// Returns a description of the new member's progress, for display.
     async fn progress(&self, id: u64) -> String {
         let Ok(members) = self.global.members().await else { return "no leader".to_owned() };
         let Some(new) = members.iter().find(|member| member.id == id) else {
@@ -389,7 +396,8 @@ impl Drill<'_> {
         Ok(())
     }
 
-    /// A removed leader would leave an election behind; a refusal here costs only that.
+    /// Transfers the leadership to the new member if the old member is the leader. Removing a
+    /// leader would cause an election, so a failed transfer costs only that election.
     async fn move_leadership_off(&self, old: &pb::Member, new: u64) {
         for url in &old.client_urls {
             let Ok(status) = status_of(&self.global, url).await else { continue };
@@ -437,7 +445,8 @@ impl Drill<'_> {
     }
 }
 
-/// What passes by itself: no leader, a check that wants five quiet seconds.
+/// Returns whether an error is transient, such as a missing leader or etcd's requirement that all
+/// members have been connected for five seconds.
 fn is_passing(status: &tonic::Status) -> bool {
     matches!(status.code(), Code::Unavailable | Code::DeadlineExceeded | Code::Cancelled)
 }

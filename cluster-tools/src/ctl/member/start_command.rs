@@ -10,13 +10,13 @@ use proto::etcdserverpb as pb;
 use super::initial_cluster;
 use crate::wire::Address;
 
-/// What the command is made from.
+/// The inputs for building the command that starts a new member.
 pub(super) struct StartCommand<'a> {
     pub(super) name: &'a str,
     pub(super) peer_urls: &'a [String],
-    /// If empty, port 2379 on the host of the first peer URL is used.
+    /// The new member's client URLs. If empty, port 2379 on the host of the first peer URL is used.
     pub(super) client_urls: &'a [String],
-    /// All members, with the new one.
+    /// All members, including the new one.
     pub(super) members: &'a [pb::Member],
     pub(super) id: u64,
     /// Whether `ctl` presents a certificate, which suggests that the members require one.
@@ -24,7 +24,7 @@ pub(super) struct StartCommand<'a> {
 }
 
 impl StartCommand<'_> {
-    /// Returns the instruction with the command.
+    /// Returns the start command, preceded by instructions for the operator.
     pub(super) fn text(&self) -> String {
         let Self { name, peer_urls, members, id, .. } = *self;
         let clients = self.client_urls();

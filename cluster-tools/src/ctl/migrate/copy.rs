@@ -1,8 +1,10 @@
-//! The first copy: page by page, each compared with what the target has there.
+//! The initial copy of a migration. It reads the source page by page and compares each page with
+//! the same range in the target.
 //!
-//! Invariant: after a page, every key up to its end is the source's of the page's moment or newer;
-//! changes taken between pages keep it so. A copy that was broken off is gone through again, and
-//! only what differs is written. So is one whose source compacted what was not read yet.
+//! Invariant: after a page is copied, every key up to the end of that page is at least as new in
+//! the target as it was in the source when the page was read; applying watch events between pages
+//! preserves this. After an interruption, or if the source compacted revisions that were not read
+//! yet, the copy runs again and writes only the differences.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -16,19 +18,20 @@ use super::feed::{Feed, FeedReading, FeedUpdate, HistoryGap};
 use crate::ToolError;
 use crate::catalogue::Id;
 
-/// How long changes are waited for between pages.
+/// How long to wait for watch events between two pages.
 const SOON: Duration = Duration::from_millis(1);
-/// Keys read at a time.
+/// The number of keys per page.
 const PAGE_KEYS: i64 = 500;
-/// Operations in one transaction: etcd's default allows 128.
+/// The maximum number of operations in one transaction. etcd allows 128 by default.
 pub(super) const OPS_MAX: usize = 100;
-/// *Units*: bytes of keys and values in one transaction: etcd's default allows 1.5 MiB.
+/// The size of keys and values at which a transaction is full. etcd allows 1.5 MiB by default.
+/// *Units*: bytes.
 const OPS_BYTES_MAX: usize = 1 << 20;
 
 impl Work {
-    /// Copies everything in the range.
+    /// Copies all keys in the range from the source to the target.
     ///
-    /// *Errors*: the target has keys that the source has not, unless they are to be replaced.
+    /// *Errors*: the target has keys that the source lacks, and `--replace` is not set.
     pub(super) async fn copy(&mut self, feed: &mut Feed) -> Result<(), ToolError> {
         self.bar.set_length(self.from.count(&self.range).await?);
         self.bar.set_position(0);
@@ -55,14 +58,16 @@ impl Work {
                 (None, None) => break,
             };
         }
-        // Whatever the source does not have from here on, it had.
+        // From here on, any key that only the target has was deleted in the source, so a repeated
+        // copy may remove it.
         self.replace = true;
         self.say(format_args!("copied {} keys", self.bar.position()));
         Ok(())
     }
 
-    /// Takes the changes there are. What changed behind the cursor counts; what changed before it
-    /// will be read newer.
+    /// Applies pending watch events between two pages, and returns a gap if the source compacted
+    /// unread events. Only events for keys below the cursor are applied, because later pages will
+    /// read the other keys at a newer revision.
     async fn between_pages(
         &mut self,
         feed: &mut Feed,
@@ -77,7 +82,7 @@ impl Work {
         }
     }
 
-    /// Applies the changes of keys below the cursor; `None`: of all.
+    /// Applies the events for keys below the cursor, or for all keys if the cursor is `None`.
     async fn take_behind(
         &mut self,
         mut news: FeedUpdate,
@@ -90,7 +95,7 @@ impl Work {
         self.take(news).await
     }
 
-    /// Makes the target's keys between `key` and `end` those of the page.
+    /// Makes the target's keys from `key` to `end` equal to the page from the source.
     async fn reconcile(
         &mut self,
         key: Vec<u8>,
@@ -148,7 +153,7 @@ impl Work {
     }
 }
 
-/// Operations of one transaction.
+/// A batch of operations to write in one transaction.
 #[derive(Default)]
 struct CopyBatch {
     ops: Vec<pb::RequestOp>,
@@ -171,7 +176,7 @@ impl CopyBatch {
     }
 }
 
-/// The put that makes a key what it is.
+/// Returns a put operation that writes this key with its value and lease.
 pub(super) fn put(kv: &KeyValue) -> pb::RequestOp {
     let request = pb::PutRequest {
         key: kv.key.clone(),
@@ -182,7 +187,7 @@ pub(super) fn put(kv: &KeyValue) -> pb::RequestOp {
     pb::RequestOp { request: Some(Request::RequestPut(request)) }
 }
 
-/// The deletion of one key.
+/// Returns an operation that deletes one key.
 pub(super) fn delete(key: &[u8]) -> pb::RequestOp {
     let request = pb::DeleteRangeRequest { key: key.to_vec().into(), ..Default::default() };
     pb::RequestOp { request: Some(Request::RequestDeleteRange(request)) }

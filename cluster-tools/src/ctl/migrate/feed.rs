@@ -18,28 +18,29 @@ use super::side::{MigrationSide, Prefix};
 use crate::ToolError;
 use crate::catalogue::Id;
 
-/// How often a lost connection is tried again, and how long between.
+/// The maximum number of attempts to reconnect, and the delay between attempts.
 const ATTEMPTS_MAX: u32 = 30;
 const PAUSE: Duration = Duration::from_millis(500);
-/// Requests that wait to be sent; more would wait for the server anyway.
+/// The capacity of the queue of watch requests. Further requests would have to wait for the server
+/// anyway.
 const REQUESTS_QUEUED_MAX: usize = 16;
 
-/// See the module's page.
+/// A watch on the source cluster that delivers each change once and reconnects when needed.
 pub(super) struct Feed {
     from: MigrationSide,
     range: Prefix,
     requests: mpsc::Sender<pb::WatchRequest>,
     answers: Streaming<pb::WatchResponse>,
-    /// The first revision that was not seen.
+    /// The first revision that has not been delivered yet.
     next: i64,
 }
 
-/// What one answer of the watch says.
+/// The content of one watch response.
 #[derive(Debug, Default)]
 pub(super) struct FeedUpdate {
-    /// Whole revisions, rising.
+    /// The events of complete revisions, in ascending order.
     pub(super) events: Vec<Event>,
-    /// Everything up to this revision was handed out.
+    /// The revision up to which all events have been delivered.
     pub(super) up_to: i64,
 }
 
@@ -51,7 +52,7 @@ pub(super) struct FeedUpdate {
 pub(super) struct HistoryGap {
     /// The first revision that was not read.
     next: i64,
-    /// Up to where the source was compacted.
+    /// The revision at which the source was compacted.
     compacted: i64,
 }
 
@@ -61,20 +62,20 @@ impl From<HistoryGap> for ToolError {
     }
 }
 
-/// One reading of the feed.
+/// The result of waiting for the next watch response.
 #[derive(Debug)]
 pub(super) enum FeedReading {
-    /// Changes, or how far the watch is.
+    /// New events, or a progress notification.
     News(FeedUpdate),
-    /// Nothing came in time.
+    /// No response arrived before the timeout.
     Nothing,
-    /// This feed has ended.
+    /// The source compacted unread revisions, which ends this feed.
     Forgotten(HistoryGap),
 }
 
 impl Feed {
-    /// Watches what is to come. The watch has no past to read, so that no compaction can outrun its
-    /// beginning.
+    /// Starts a watch at the source's current revision. The watch reads no history, so a compaction
+    /// cannot invalidate its start.
     ///
     /// *Errors*: the source cannot be reached.
     pub(super) async fn from_now_on(
@@ -92,12 +93,12 @@ impl Feed {
         Ok(feed)
     }
 
-    /// Everything up to here was handed out, or was there before the watch.
+    /// Returns the revision up to which all events were delivered or precede the watch.
     pub(super) fn seen(&self) -> i64 {
         self.next - 1
     }
 
-    /// Watches from `revision` on. *Errors*: the source cannot be reached.
+    /// Starts a watch at `revision`. *Errors*: the source cannot be reached.
     pub(super) async fn open(
         from: &MigrationSide,
         range: &Prefix,
@@ -107,15 +108,16 @@ impl Feed {
         Ok(Self { from: from.clone(), range: range.clone(), requests, answers, next: revision })
     }
 
-    /// Asks the source to say how far its watch is, also when nothing changes.
+    /// Requests a progress notification, so that the source reports its revision even if nothing
+    /// changes.
     pub(super) async fn ask_progress(&mut self) -> Result<(), ToolError> {
         let ask = RequestUnion::ProgressRequest(pb::WatchProgressRequest {});
-        // A lost connection shows at the next answer.
+        // A send error is ignored, because the next read detects the lost connection.
         let _ = self.requests.send(pb::WatchRequest { request_union: Some(ask) }).await;
         Ok(())
     }
 
-    /// The next answer, on a new connection when the old one is lost.
+    /// Waits up to `wait` for the next watch response, and reconnects if the connection is lost.
     pub(super) async fn next(&mut self, wait: Duration) -> Result<FeedReading, ToolError> {
         loop {
             let Ok(answer) = tokio::time::timeout(wait, self.answers.message()).await else {
@@ -137,8 +139,8 @@ impl Feed {
 
     fn news(&mut self, answer: pb::WatchResponse) -> FeedUpdate {
         let last = answer.events.last().and_then(|event| event.kv.as_ref());
-        // Compat: an answer with events may stand behind its header's revision; one without says
-        // that everything up to it was sent.
+        // Compat: the events in a response may lag behind the revision in its header. Only a
+        // response without events guarantees that everything up to that revision was sent.
         let up_to = last.map_or(answer_revision(&answer), |kv| kv.mod_revision);
         self.next = self.next.max(up_to + 1);
         FeedUpdate { events: answer.events, up_to }
@@ -147,8 +149,8 @@ impl Feed {
     async fn again(&mut self, mut why: Status) -> Result<(), ToolError> {
         for _ in 0..ATTEMPTS_MAX {
             tokio::time::sleep(PAUSE).await;
-            // The token may have run out while the watch was open; a login that fails is reported
-            // by the watch that is opened next.
+            // The token may have expired while the watch was open. If logging in again fails, the
+            // error surfaces when the watch is reopened.
             drop(self.from.channel().renew().await);
             match begin(&self.from, &self.range, self.next).await {
                 Ok((requests, answers)) => {

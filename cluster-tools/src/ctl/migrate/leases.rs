@@ -1,7 +1,8 @@
-//! The source's leases, kept alive in the target as long as they live in the source.
+//! Keeps the source's leases alive in the target for as long as they live in the source.
 //!
-//! Invariant: a lease has the same id and the same time on both sides; the target's ends only after
-//! the source's has ended. Afterwards the clients renew it themselves, by its id.
+//! Invariant: a lease has the same ID and TTL in both clusters, and it ends in the target only
+//! after it has ended in the source. After the migration, clients renew the lease themselves by its
+//! ID.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Instant;
@@ -14,11 +15,11 @@ use super::BEAT;
 use super::side::MigrationSide;
 use crate::ToolError;
 
-/// *Units*: seconds a lease gets in the target when the source has none of its id any more: the
-/// deletion of its keys is on its way.
+/// The TTL in the target for a lease that has already ended in the source, while the deletion of
+/// its keys is still to be replayed. *Units*: seconds.
 const ORPHAN_TTL_S: i64 = 60;
 
-/// See the module's page.
+/// The leases that the migration keeps alive in the target, and the time of their last renewal.
 #[derive(Default)]
 pub(super) struct MigratedLeases {
     known: BTreeSet<i64>,
@@ -26,14 +27,15 @@ pub(super) struct MigratedLeases {
 }
 
 impl MigratedLeases {
-    /// Takes over the leases that the target has already, so that none ends there by itself.
+    /// Tracks the leases that already exist in the target, so that none of them expires there on
+    /// its own.
     pub(super) async fn adopt(&mut self, to: &MigrationSide) -> Result<(), ToolError> {
         let leases = to.lease().lease_leases(pb::LeaseLeasesRequest {}).await?.into_inner();
         self.known.extend(leases.leases.iter().map(|lease| lease.id));
         Ok(())
     }
 
-    /// Grants a lease in the target, if it was not yet; 0: none is meant.
+    /// Grants a lease in the target unless it was granted already. ID 0 means no lease.
     pub(super) async fn ensure(
         &mut self,
         id: i64,
@@ -47,7 +49,7 @@ impl MigratedLeases {
         let ttl = if granted_s > 0 { granted_s } else { ORPHAN_TTL_S };
         match to.lease().lease_grant(pb::LeaseGrantRequest { id, ttl }).await {
             Ok(_) => {}
-            // An import, or a run before this one, brought it.
+            // The lease already exists, from an import or an earlier run.
             Err(status) if status.code() == Code::FailedPrecondition => {}
             Err(status) => return Err(status.into()),
         }
@@ -55,7 +57,7 @@ impl MigratedLeases {
         Ok(())
     }
 
-    /// Renews, unless it was done within the last beat.
+    /// Renews the leases unless they were renewed within the last poll interval.
     pub(super) async fn renew_when_due(
         &mut self,
         from: &MigrationSide,
@@ -67,7 +69,8 @@ impl MigratedLeases {
         }
     }
 
-    /// Renews in the target what lives in the source, and ends what ended there.
+    /// Renews the target's leases that are alive in the source, and revokes the leases that have
+    /// ended there.
     async fn renew(&mut self, from: &MigrationSide, to: &MigrationSide) -> Result<(), ToolError> {
         self.renewed = Some(Instant::now());
         let mut living: BTreeMap<i64, bool> = BTreeMap::new();
@@ -76,7 +79,8 @@ impl MigratedLeases {
         }
         let ended = living.iter().filter(|(_, lives)| !**lives).map(|(id, _)| *id);
         for id in ended.collect::<Vec<_>>() {
-            // With keys on it, their deletion is still to be applied; it ends at a later beat.
+            // If the lease still has keys, their deletion has not been replayed yet, so the lease
+            // is revoked in a later round.
             if time_to_live(to, id, true).await?.keys.is_empty() {
                 let _ = to.lease().lease_revoke(pb::LeaseRevokeRequest { id }).await;
                 self.known.remove(&id);

@@ -1,20 +1,22 @@
-//! `ctl migrate`: a live copy of a running etcd into Engram, with lag, progress and a proof.
+//! `ctl migrate`: copies a running etcd into Engram, reports progress and lag, and verifies the
+//! result.
 //!
-//! The way of a change: the source's watch is open before the first page is read, and its changes
-//! are taken between pages, so that a compaction of the source in the meantime takes nothing away.
-//! A key that a page brought is followed by the changes after it; one that no page has reached yet
-//! will be read later, newer. Changes come in order, so both meet in the end. If this side falls so
-//! far behind that the source compacts what was not read yet, everything is compared once more and
-//! what differs is copied.
+//! The watch on the source is opened before the first page is read, and its events are applied
+//! between pages, so that a compaction of the source in the meantime loses nothing. A key that has
+//! been copied receives all later events. A key that has not been copied yet is read later, at a
+//! newer revision. Events arrive in order, so both clusters converge. If the migration falls so far
+//! behind that the source compacts unread revisions, all keys are compared again and the
+//! differences are copied.
 //!
-//! Two ways to begin:
-//! - the target was made by `engram util import` from a snapshot of the source: it is the source at
-//!   an earlier revision. Then every revision is made again as one transaction, and the proof is
-//!   the HashKV of both;
-//! - the target is empty: then keys, values and leases are copied, revisions differ, and the proof
-//!   is that both sides hold the same.
+//! There are two modes:
+//! - Exact: the target was created by `engram util import` from a snapshot of the source, so it
+//!   equals the source at an earlier revision. Every later revision is replayed as one transaction,
+//!   and the verification compares the HashKV of both clusters.
+//! - Copy: the target is empty. Keys, values and leases are copied, the revisions differ, and the
+//!   verification compares the contents of both clusters.
 //!
-//! Must not know: anything but the published etcd API.
+//!
+//! Must not know: anything but the public etcd API.
 
 mod copy;
 mod feed;
@@ -41,37 +43,37 @@ use crate::wire::tls;
 /// Copies a running etcd.
 #[derive(Debug, Args)]
 pub(crate) struct Migrate {
-    /// Client URLs of the etcd to be copied, separated by commas.
+    /// Comma-separated client URLs of the source etcd.
     #[arg(long, value_delimiter = ',', required = true)]
     from: Vec<String>,
-    /// Only the keys that begin so.
+    /// Copy only keys with this prefix.
     #[arg(long, default_value = "")]
     prefix: String,
-    /// Go on after both sides are equal, until Ctrl-C.
+    /// Keep applying changes after the target has caught up, until Ctrl-C.
     #[arg(long)]
     follow: bool,
-    /// Remove keys of the target that the source does not have.
+    /// Delete keys from the target that the source does not have.
     #[arg(long)]
     replace: bool,
-    /// The CAs of the source (PEM).
+    /// The CA bundle that verifies the source's certificates (PEM).
     #[arg(long)]
     from_cacert: Option<PathBuf>,
-    /// The client's certificate for the source (PEM).
+    /// The client certificate for the source (PEM).
     #[arg(long)]
     from_cert: Option<PathBuf>,
-    /// Its key (PEM).
+    /// The private key of the client certificate for the source (PEM).
     #[arg(long)]
     from_key: Option<PathBuf>,
-    /// The user at the source, with a prompt for the password.
+    /// The user to authenticate as at the source. Prompts for the password.
     #[arg(long)]
     from_user: Option<String>,
-    /// That user's password; others can see it.
+    /// The password of that user. On the command line it is visible to other users.
     #[arg(long, env = "ENGRAM_FROM_PASSWORD", hide_env_values = true)]
     from_password: Option<String>,
 }
 
 impl Migrate {
-    /// The source as the global flags would describe it.
+    /// Returns the global options with the source's endpoints, TLS settings and credentials.
     fn source(&self, global: &Global) -> Result<Global, ToolError> {
         let files = tls::Files {
             cacert: self.from_cacert.clone(),
@@ -88,18 +90,19 @@ impl Migrate {
     }
 }
 
-/// How often the source is asked where it stands, and leases are renewed.
+/// The interval at which the source's progress is requested and leases are renewed.
 const BEAT: Duration = Duration::from_secs(1);
-/// How many times in a row a copy restarts because the source compacted unread revisions.
+/// The maximum number of consecutive restarts of a copy because the source compacted unread
+/// revisions.
 const ANEW_MAX: u32 = 10;
 
-/// Runs a migration to its proof.
+/// Runs a migration, including the final verification.
 ///
-/// *Errors*: a side is unreachable, the target holds other data or has another writer, or the final
-/// comparison fails. A second run copies only the differences.
+/// *Errors*: a cluster is unreachable, the target holds other data or has another writer, or the
+/// final comparison fails. A second run copies only the differences.
 pub(crate) async fn run(global: &Global, migrate: Migrate) -> Result<(), ToolError> {
     let mut global = global.clone();
-    // A watch has no end, and a hash of much takes its time.
+    // Disable the request timeout, because a watch never ends and hashing a large database is slow.
     global.dialing.request_timeout = None;
     let from = MigrationSide::new(migrate.source(&global)?.channel().await?);
     let to = MigrationSide::new(global.channel().await?);
@@ -125,35 +128,37 @@ pub(crate) async fn run(global: &Global, migrate: Migrate) -> Result<(), ToolErr
     work.run(migrate.follow).await
 }
 
-/// Whether the target is the source at the target's revision.
+/// Returns whether the target's contents equal the source's contents at the target's revision.
 async fn same_past(from: &MigrationSide, to: &MigrationSide) -> Result<bool, ToolError> {
     let revision = to.header().await?.revision;
     let everything = side::Prefix::new("");
-    // Not by HashKV: the source may have compacted since the snapshot.
+    // HashKV cannot be used here, because the source may have been compacted since the snapshot.
     match proof::held(from, &everything, revision, true).await {
         Ok(theirs) => Ok(theirs == proof::held(to, &everything, revision, true).await?),
-        // The source has not come so far, or has forgotten it.
+        // The source has not reached that revision, or has compacted it.
         Err(status) if status.code() == tonic::Code::OutOfRange => Ok(false),
         Err(status) => Err(status.into()),
     }
 }
 
-/// A migration under way.
+/// The state of a running migration.
 struct Work {
     from: MigrationSide,
     to: MigrationSide,
     range: side::Prefix,
-    /// Every revision is made again, under its own number.
+    /// Whether every revision of the source is replayed with the same revision number in the
+    /// target.
     exact: bool,
-    /// Keys that only the target has are removed.
+    /// Whether keys that only the target has are deleted.
     replace: bool,
-    /// Below this key the target has only what this run has brought or found in the source.
+    /// The key below which the target holds only keys that this run has copied or found in the
+    /// source.
     ours_below: Vec<u8>,
-    /// Copies that were begun anew since both sides were equal.
+    /// The number of times that the copy has restarted since the target last caught up.
     begun_anew: u32,
     leases: MigratedLeases,
     bar: ProgressBar,
-    /// The source's revision up to which changes are in the target.
+    /// The source revision up to which all changes have been applied to the target.
     applied: i64,
 }
 
@@ -191,9 +196,9 @@ impl Work {
         Ok(feed)
     }
 
-    /// Opens the feed anew; everything must be compared once more then.
+    /// Reopens the feed after a compaction gap. The caller must then compare all keys again.
     ///
-    /// *Errors*: in an exact copy every revision is needed; or this has happened too often.
+    /// *Errors*: the copy is exact and so needs every revision, or it has restarted too often.
     async fn reopen(&mut self, feed: &mut Feed, forgotten: HistoryGap) -> Result<(), ToolError> {
         if self.exact || self.begun_anew == ANEW_MAX {
             return Err(forgotten.into());
@@ -205,7 +210,8 @@ impl Work {
         Ok(())
     }
 
-    /// Applies changes until everything is in the target that the source had when this began.
+    /// Applies changes until the target reaches the revision that the source had at the start of
+    /// this call.
     async fn catch_up(&mut self, feed: &mut Feed) -> Result<(), ToolError> {
         let goal = self.from.header().await?.revision;
         feed.ask_progress().await?;
@@ -217,10 +223,11 @@ impl Work {
         Ok(())
     }
 
-    /// Applies changes until the user ends it.
+    /// Applies changes until the user presses Ctrl-C.
     async fn follow(&mut self, feed: &mut Feed) -> Result<(), ToolError> {
         self.say(format_args!("both sides are equal; following until Ctrl-C"));
-        // A step is never cut off: it looks at the end when it is done, within a beat.
+        // A step must not be canceled, so Ctrl-C is checked between steps, within one poll
+        // interval.
         let end = tokio::spawn(tokio::signal::ctrl_c());
         while !end.is_finished() {
             self.step(feed).await?;
@@ -230,9 +237,10 @@ impl Work {
         self.catch_up(feed).await
     }
 
-    /// Waits for the next news of the source, at most a beat, and applies it.
+    /// Waits up to one poll interval for the next update from the source, and applies it.
     ///
-    /// *Cancellation*: changes that were taken and not applied would be lost: it must not be.
+    /// *Cancellation*: must not be canceled, because events that were received but not applied
+    /// would be lost.
     async fn step(&mut self, feed: &mut Feed) -> Result<(), ToolError> {
         self.leases.renew_when_due(&self.from, &self.to).await?;
         match feed.next(BEAT).await? {
@@ -245,7 +253,7 @@ impl Work {
         }
     }
 
-    /// Applies the changes of one answer of the watch.
+    /// Applies the events of one watch response to the target.
     async fn take(&mut self, news: feed::FeedUpdate) -> Result<(), ToolError> {
         for revision in news.events.chunk_by(|one, next| revision_of(one) == revision_of(next)) {
             replay::revision(self, revision).await?;
@@ -260,7 +268,7 @@ impl Work {
         self.bar.tick();
     }
 
-    /// A line that stays; above the bar where there is one.
+    /// Prints a permanent line of output, above the progress bar if one is visible.
     fn say(&self, text: std::fmt::Arguments<'_>) {
         match self.bar.is_hidden() {
             true => eprintln!("{text}"),
@@ -273,7 +281,7 @@ fn revision_of(event: &Event) -> i64 {
     event.kv.as_ref().map_or(0, |kv| kv.mod_revision)
 }
 
-/// Drawn on a terminal alone.
+/// Creates the progress bar, which is drawn only on a terminal.
 fn bar() -> ProgressBar {
     let bar = ProgressBar::new(0);
     let style = ProgressStyle::with_template("{bar:30} {pos}/{len} keys  {msg}  {elapsed}");

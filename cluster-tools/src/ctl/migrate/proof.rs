@@ -1,4 +1,5 @@
-//! The proof: both sides read once more, at one moment each, and compared.
+//! Verifies a migration by reading both clusters again, each at a fixed revision, and comparing
+//! them.
 
 use sha2::{Digest as _, Sha256};
 
@@ -8,12 +9,13 @@ use super::side::{MigrationSide, Prefix};
 use crate::ToolError;
 use crate::catalogue::Id;
 
-/// Keys read at a time.
+/// The number of keys per page.
 const PAGE_KEYS: i64 = 1000;
-/// How often a proof is begun again because a side was compacted meanwhile.
+/// The maximum number of verification attempts. An attempt is repeated if a cluster was compacted
+/// during it.
 const ATTEMPTS_MAX: usize = 5;
 
-/// What a side holds at a moment.
+/// The key count and checksum of a cluster's contents at one revision.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) struct SideContents {
     keys: u64,
@@ -21,7 +23,7 @@ pub(super) struct SideContents {
 }
 
 impl Work {
-    /// Compares both sides. *Errors*: they differ.
+    /// Verifies that the source and the target have the same contents. *Errors*: they differ.
     pub(super) async fn prove(&mut self, feed: &mut Feed) -> Result<(), ToolError> {
         for _ in 0..ATTEMPTS_MAX {
             let (source, target) = (self.applied, self.to.header().await?.revision);
@@ -66,8 +68,8 @@ impl Work {
         Ok(())
     }
 
-    /// In an exact copy the hashes of the history are equal too, once both are compacted alike: the
-    /// source's compaction is made again.
+    /// Compares the HashKV of both clusters after an exact copy. The hashes match only at the same
+    /// compaction revision, so the source's compaction is repeated in the target first.
     async fn compare_hashes(&self, revision: i64) -> Result<(), ToolError> {
         let theirs = match self.from.hash_kv(revision).await {
             Ok(theirs) => theirs,
@@ -99,7 +101,8 @@ impl Work {
     }
 }
 
-/// Sums up all keys at a revision: key, value, lease; in an exact copy revisions and version too.
+/// Computes a checksum over all keys at a revision. It covers keys, values and leases, and for an
+/// exact copy also revisions and versions.
 pub(super) async fn held(
     side: &MigrationSide,
     range: &Prefix,

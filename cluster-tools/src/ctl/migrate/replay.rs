@@ -1,4 +1,4 @@
-//! One revision of the source, made again in the target as one transaction.
+//! Replays one revision of the source in the target, as one transaction.
 
 use proto::mvccpb::Event;
 use proto::mvccpb::event::EventType;
@@ -7,10 +7,10 @@ use super::{Work, copy, revision_of};
 use crate::ToolError;
 use crate::catalogue::Id;
 
-/// Applies the changes of one revision, in their order.
+/// Applies the events of one revision in order.
 ///
-/// *Errors*: the revision changed more keys than the target takes in one transaction; in an exact
-/// copy, the target came to another revision.
+/// *Errors*: the revision changed more keys than the target accepts in one transaction; or, in an
+/// exact copy, the target reached a different revision.
 pub(super) async fn revision(work: &mut Work, events: &[Event]) -> Result<(), ToolError> {
     let Some(revision) = events.first().map(revision_of) else { return Ok(()) };
     if work.exact && revision <= work.applied {
@@ -29,7 +29,7 @@ pub(super) async fn revision(work: &mut Work, events: &[Event]) -> Result<(), To
     }
     let changes = ops.len();
     if !work.exact {
-        // Revisions differ anyway: what the target cannot take at once comes in parts.
+        // The revisions differ anyway, so a large revision is split into several transactions.
         for part in ops.chunks(copy::OPS_MAX) {
             work.to.write(part.to_vec()).await?;
         }

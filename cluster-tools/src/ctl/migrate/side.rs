@@ -1,4 +1,5 @@
-//! One of the two clusters, and the questions that a migration asks of either.
+//! A client for the source or the target cluster, with the requests that a migration sends to
+//! either.
 
 use proto::etcdserverpb as pb;
 use proto::key_range::prefix_end;
@@ -10,17 +11,17 @@ use tonic::Status;
 use crate::ToolError;
 use crate::wire::Wire;
 
-/// A cluster, through one of its members.
+/// A connection to the source or the target cluster, through one of its members.
 #[derive(Clone)]
 pub(crate) struct MigrationSide {
     channel: Wire,
 }
 
-/// The keys that are copied: all that begin with some bytes.
+/// The range of keys to copy: all keys with a given prefix.
 #[derive(Debug, Clone)]
 pub(super) struct Prefix {
     from: Vec<u8>,
-    /// The end, exclusive; a zero byte: none.
+    /// The exclusive end of the range. A single zero byte means that the range has no end.
     to: Vec<u8>,
 }
 
@@ -62,7 +63,7 @@ impl MigrationSide {
         LeaseClient::new(self.channel())
     }
 
-    /// Where the cluster stands, linearizably.
+    /// Returns the header of a linearizable read, which has the cluster's ID and current revision.
     pub(super) async fn header(&self) -> Result<pb::ResponseHeader, ToolError> {
         let request = pb::RangeRequest {
             key: vec![0].into(),
@@ -74,7 +75,7 @@ impl MigrationSide {
         Ok(self.kv().range(request).await?.into_inner().header.unwrap_or_default())
     }
 
-    /// A page of keys from `key` on, of a revision; 0: the newest.
+    /// Reads a page of keys starting at `key`, at the given revision. Revision 0 means the latest.
     pub(super) async fn page(
         &self,
         key: Vec<u8>,
@@ -108,7 +109,7 @@ impl MigrationSide {
         Ok(client.hash_kv(pb::HashKvRequest { revision }).await?.into_inner())
     }
 
-    /// Compacts, and waits until the rows are gone.
+    /// Compacts the history and waits until the compacted revisions are physically removed.
     pub(super) async fn compact(&self, revision: i64) -> Result<(), ToolError> {
         let request = pb::CompactionRequest { revision, physical: true };
         Ok(self.kv().compact(request).await.map(drop)?)

@@ -1,19 +1,19 @@
-//! The text format of Prometheus, as far as a console needs it.
+//! A parser for the subset of the Prometheus text format that `top` and `doctor` need.
 //!
-//! Invariants: unreadable lines are left out; no input makes it fail.
+//! Invariants: malformed lines are skipped; parsing never fails.
 
 use std::collections::BTreeMap;
 
-/// All series of a scrape by name.
+/// All series from one scrape, indexed by metric name.
 #[derive(Debug, Default)]
 pub(crate) struct ScrapedMetrics {
     series: BTreeMap<String, Vec<Series>>,
 }
 
-/// One value of a metric.
+/// One series of a metric: its labels and its value.
 #[derive(Debug)]
 pub(crate) struct Series {
-    /// The text between the braces.
+    /// The unparsed labels, which are the text between the braces.
     labels: String,
     pub(crate) value: f64,
 }
@@ -27,7 +27,7 @@ impl Series {
 }
 
 impl ScrapedMetrics {
-    /// Reads a scrape.
+    /// Parses the body of a `/metrics` response.
     pub(crate) fn parse(text: &str) -> Self {
         let mut metrics = Self::default();
         for line in text.lines().filter(|line| !line.starts_with('#')) {
@@ -48,12 +48,13 @@ impl ScrapedMetrics {
         found.map(|series| series.value)
     }
 
-    /// The sum over all labels; `None` when there is no such series.
+    /// Returns the sum of all series of a metric, or `None` if the metric is absent.
     pub(crate) fn sum(&self, name: &str) -> Option<f64> {
         self.series.get(name).map(|all| all.iter().map(|series| series.value).sum())
     }
 
-    /// The bound below which this share of a histogram's observations lies; `None` without any.
+    /// Returns the upper bound of the histogram bucket that contains the quantile `share`, or
+    /// `None` if the histogram has no observations.
     pub(crate) fn quantile(&self, name: &str, share: f64) -> Option<f64> {
         let buckets = self.series.get(&format!("{name}_bucket"))?;
         let mut counts: Vec<(f64, f64)> = Vec::new();
@@ -70,7 +71,7 @@ impl ScrapedMetrics {
     }
 }
 
-/// `name{labels} value [time]`.
+/// Parses a line of the form `name{labels} value [time]`.
 fn sample(line: &str) -> Option<(&str, Series)> {
     let (name, labels, rest) = match line.find('{') {
         Some(open) => {

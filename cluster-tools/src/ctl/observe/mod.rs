@@ -1,9 +1,10 @@
-//! Takes one sample of every member: status, latency, metrics, clock.
+//! Takes one sample of every member: status, latency, metrics and clock.
 //!
-//! Invariants: a member that does not answer also yields a sample, with the reason; all members are
-//! queried at once, each within the command's timeout, so a dead one costs no more than that.
+//! Invariants: a member that does not respond still yields a sample, with the error; all members
+//! are queried concurrently, each within the command timeout, so a dead member adds at most that
+//! delay.
 //!
-//! Must not know: how the figures are used.
+//! Must not know: how the samples are used.
 
 mod metrics;
 
@@ -20,30 +21,29 @@ use super::global::Global;
 use crate::ToolError;
 use crate::wire;
 
-/// A member, or an endpoint whose member is unknown.
+/// A member to sample, or an endpoint whose member is unknown.
 #[derive(Debug, Clone)]
 pub(crate) struct ObservedTarget {
     pub(crate) member: Option<pb::Member>,
-    /// None for a member that has not started.
+    /// The client URL to query, or `None` for a member that has not started.
     pub(crate) endpoint: Option<String>,
 }
 
-/// What was seen of one.
+/// The status, latency, metrics and clock offset of one member at one point in time.
 #[derive(Debug)]
 pub(crate) struct Sample {
     pub(crate) target: ObservedTarget,
     pub(crate) at: Instant,
-    /// How long the status took, or until it failed.
+    /// The time until the status request succeeded or failed.
     pub(crate) took: Duration,
     pub(crate) status: Result<pb::StatusResponse, String>,
     pub(crate) metrics: Option<ScrapedMetrics>,
-    /// The member's clock minus ours, in seconds; exact to about one.
+    /// The member's clock minus the local clock, in seconds. It is accurate to about one second.
     pub(crate) clock_ahead_s: Option<f64>,
 }
 
-/// The members, or the given endpoints if the members cannot be listed.
-///
-/// The second case prints the reason.
+/// Returns the members to sample. If the members cannot be listed, returns the configured endpoints
+/// and the error message instead.
 pub(crate) async fn targets(global: &Global) -> (Vec<ObservedTarget>, Option<String>) {
     match list(global).await {
         Ok(members) => {
@@ -63,7 +63,7 @@ pub(crate) async fn targets(global: &Global) -> (Vec<ObservedTarget>, Option<Str
     }
 }
 
-/// Returns the members as a majority knows them, or else as one member does.
+/// Returns the member list from a linearizable read, or else one member's local list.
 pub(crate) async fn list(global: &Global) -> Result<Vec<pb::Member>, ToolError> {
     let wire = global.channel().await?;
     let mut client = ClusterClient::new(wire.clone());
@@ -76,12 +76,12 @@ pub(crate) async fn list(global: &Global) -> Result<Vec<pb::Member>, ToolError> 
     Ok(client.member_list(request).await?.into_inner().members)
 }
 
-/// Looks at all of them at once.
+/// Samples all targets concurrently.
 pub(crate) async fn look(global: &Global, targets: &[ObservedTarget]) -> Vec<Sample> {
     join_all(targets.iter().map(|target| sample(global, target))).await
 }
 
-/// Looks at one member.
+/// Samples one member.
 pub(crate) async fn sample(global: &Global, target: &ObservedTarget) -> Sample {
     let at = Instant::now();
     let Some(endpoint) = &target.endpoint else {
@@ -125,7 +125,8 @@ async fn timed_status(
     (answer.map(tonic::Response::into_inner).map_err(ToolError::from), began.elapsed())
 }
 
-/// The `Date` header cuts the second off, so half of one is added back.
+/// Returns how far the time in a `Date` header is ahead of the local clock. The header is truncated
+/// to whole seconds, so half a second is added.
 fn clock_ahead_s(date: &str) -> Option<f64> {
     let theirs = jiff::fmt::rfc2822::DateTimeParser::new().parse_timestamp(date).ok()?;
     let ours = jiff::Timestamp::now();
@@ -133,7 +134,7 @@ fn clock_ahead_s(date: &str) -> Option<f64> {
 }
 
 impl Sample {
-    /// The member's name, or its endpoint where there is none.
+    /// Returns the member's name, or its endpoint if it has no name.
     pub(crate) fn name(&self) -> String {
         let member = self.target.member.as_ref();
         match (member.map(|member| member.name.as_str()), &self.target.endpoint) {
@@ -143,15 +144,15 @@ impl Sample {
         }
     }
 
-    /// The member's id, from the member list or else from its own status.
+    /// Returns the member's ID, from the member list or else from its own status.
     pub(crate) fn id(&self) -> Option<u64> {
         let reported = || Some(self.status.as_ref().ok()?.header?.member_id);
         self.target.member.as_ref().map(|member| member.id).or_else(reported)
     }
 
-    /// *Units*: bytes. The size that the member compares with its quota.
+    /// Returns the database size that the member compares with its quota. *Units*: bytes.
     ///
-    /// etcd and Engram 0.2.0 count the whole database. Members that watch their free disk space
+    /// etcd and Engram 0.2.0 count the whole database. Members that monitor their free disk space
     /// count only the part in use.
     pub(crate) fn quota_used(&self) -> u64 {
         let Ok(status) = &self.status else { return 0 };
@@ -159,18 +160,19 @@ impl Sample {
         u64::try_from(if counts_use { status.db_size_in_use } else { status.db_size }).unwrap_or(0)
     }
 
-    /// The sum of a metric over its labels, if the member reports it.
+    /// Returns the sum of a metric over its labels, if the member reports the metric.
     pub(crate) fn metric(&self, name: &str) -> Option<f64> {
         self.metrics.as_ref()?.sum(name)
     }
 
-    /// Whether the member's metrics show a leader, or `None` if it serves no metrics. They need no
-    /// login, so they are available without a quorum too.
+    /// Returns whether the member's metrics show a leader, or `None` if it serves no metrics.
+    /// Metrics need no authentication, so they are available even without a quorum.
     pub(crate) fn reports_leader(&self) -> Option<bool> {
         self.metric("etcd_server_has_leader").map(|has_leader| has_leader > 0.0)
     }
 
-    /// Whether it has a vote; what is not known to be a learner counts as one that has.
+    /// Returns whether the member is a voter. A member that is not known to be a learner counts as
+    /// a voter.
     pub(crate) fn votes(&self) -> bool {
         match &self.target.member {
             Some(member) => !member.is_learner,
@@ -178,15 +180,16 @@ impl Sample {
         }
     }
 
-    /// Whether it answers and knows a leader.
+    /// Returns whether the member responds and knows a leader.
     pub(crate) fn is_well(&self) -> bool {
         self.status.as_ref().is_ok_and(|status| status.leader != 0)
     }
 }
 
-/// Voters, those of them that are well, and how many a majority needs.
+/// Returns the number of voters, the number of healthy voters and the quorum size.
 ///
-/// Members of Engram say how many voters were added and have no vote yet: no majority needs those.
+/// Engram members report how many voters have been added but cannot vote yet. These pending voters
+/// do not count toward the quorum.
 pub(crate) fn voters(samples: &[Sample]) -> (usize, usize, usize) {
     let voters = samples.iter().filter(|sample| sample.votes());
     let (listed, well) =
@@ -215,7 +218,7 @@ pub(crate) fn alarms(samples: &[Sample]) -> Vec<(&str, u64)> {
     alarms
 }
 
-/// Parses an error of a status, if it has the form `memberID:7 alarm:NOSPACE`.
+/// Parses the alarm type and member ID from a status error of the form `memberID:7 alarm:NOSPACE`.
 pub(crate) fn parse_alarm(error: &str) -> Option<(&str, u64)> {
     let field = |name: &str| error.split_whitespace().find_map(|word| word.strip_prefix(name));
     let kind = field("alarm:").filter(|kind| !kind.is_empty())?;

@@ -1,7 +1,7 @@
-//! etcd's answers as etcdctl's JSON documents.
+//! Converts etcd responses to etcdctl's JSON documents.
 //!
-//! Compat: two shapes are mixed as they are in etcdctl 3.7: messages under their proto names, and
-//! the client library's own structs, which embed the header (leases) or start with capitals
+//! Compat: as in etcdctl 3.7, two styles are mixed: protobuf messages with their proto field names,
+//! and the client library's own structs, which embed the header (leases) or have capitalized names
 //! (watch).
 
 use proto::authpb::Permission;
@@ -14,7 +14,7 @@ use proto::mvccpb::{Event, KeyValue};
 
 use super::{Doc, MapBuilder};
 
-/// A header's fields.
+/// Returns a map with the fields of a response header.
 pub(crate) fn header_fields(header: Option<&ResponseHeader>) -> MapBuilder {
     let header = header.copied().unwrap_or_default();
     MapBuilder::new()
@@ -24,7 +24,7 @@ pub(crate) fn header_fields(header: Option<&ResponseHeader>) -> MapBuilder {
         .some("raft_term", header.raft_term)
 }
 
-/// An answer that begins with a header, like nearly all.
+/// Starts a document with a `header` field, which nearly all responses have.
 pub(crate) fn headed(header: Option<&ResponseHeader>) -> MapBuilder {
     match header {
         Some(header) => MapBuilder::new().with("header", header_fields(Some(header))),
@@ -32,7 +32,7 @@ pub(crate) fn headed(header: Option<&ResponseHeader>) -> MapBuilder {
     }
 }
 
-/// A key and its value.
+/// Returns the document for a key-value pair.
 pub(crate) fn key_value(kv: &KeyValue) -> Doc {
     MapBuilder::new()
         .some("key", Doc::bytes(&kv.key))
@@ -44,7 +44,7 @@ pub(crate) fn key_value(kv: &KeyValue) -> Doc {
         .into()
 }
 
-/// Get.
+/// Returns the document for a range response.
 pub(crate) fn range(answer: &RangeResponse) -> Doc {
     headed(answer.header.as_ref())
         .some("kvs", Doc::list(&answer.kvs, key_value))
@@ -53,12 +53,12 @@ pub(crate) fn range(answer: &RangeResponse) -> Doc {
         .into()
 }
 
-/// Put.
+/// Returns the document for a put response.
 pub(crate) fn put(answer: &PutResponse) -> Doc {
     headed(answer.header.as_ref()).some("prev_kv", answer.prev_kv.as_ref().map(key_value)).into()
 }
 
-/// Delete.
+/// Returns the document for a delete response.
 pub(crate) fn delete(answer: &DeleteRangeResponse) -> Doc {
     headed(answer.header.as_ref())
         .some("deleted", answer.deleted)
@@ -66,7 +66,7 @@ pub(crate) fn delete(answer: &DeleteRangeResponse) -> Doc {
         .into()
 }
 
-/// A transaction.
+/// Returns the document for a transaction response.
 pub(crate) fn txn(answer: &TxnResponse) -> Doc {
     headed(answer.header.as_ref())
         .some("succeeded", answer.succeeded)
@@ -89,7 +89,7 @@ fn response_op(op: &ResponseOp) -> Doc {
     MapBuilder::new().with("Response", inner).into()
 }
 
-/// Events of a watch.
+/// Returns the document for a watch response and its events.
 pub(crate) fn watch(answer: &WatchResponse) -> Doc {
     let events =
         if answer.events.is_empty() { Doc::Null } else { Doc::list(&answer.events, event) };
@@ -111,7 +111,8 @@ fn event(event: &Event) -> Doc {
         .into()
 }
 
-/// A member; with `hex`, its id as the other commands take it.
+/// Returns the document for a member. With `hex`, the ID is hexadecimal, as other commands expect
+/// it.
 pub(crate) fn member(member: &Member, hex: bool) -> Doc {
     let id = if hex { Doc::from(format!("{:x}", member.id)) } else { Doc::from(member.id) };
     MapBuilder::new()
@@ -123,7 +124,7 @@ pub(crate) fn member(member: &Member, hex: bool) -> Doc {
         .into()
 }
 
-/// An answer about members.
+/// Returns the document for a response of the Cluster service, with its list of members.
 pub(crate) fn members(
     header: Option<&ResponseHeader>,
     added: Option<&Member>,
@@ -146,7 +147,7 @@ pub(crate) fn members(
         .into()
 }
 
-/// The status of a member.
+/// Returns the document for a member's status.
 pub(crate) fn status(answer: &StatusResponse) -> Doc {
     let downgrade = answer.downgrade_info.as_ref().map(|info| {
         MapBuilder::new()
@@ -169,7 +170,7 @@ pub(crate) fn status(answer: &StatusResponse) -> Doc {
         .into()
 }
 
-/// The hash of a member's history.
+/// Returns the document for a HashKV response.
 pub(crate) fn hash_kv(answer: &HashKvResponse) -> Doc {
     headed(answer.header.as_ref())
         .some("hash", answer.hash)
@@ -178,7 +179,7 @@ pub(crate) fn hash_kv(answer: &HashKvResponse) -> Doc {
         .into()
 }
 
-/// Alarms.
+/// Returns the document for a list of alarms.
 pub(crate) fn alarms(header: Option<&ResponseHeader>, alarms: &[AlarmMember]) -> Doc {
     let one = |alarm: &AlarmMember| {
         MapBuilder::new().some("memberID", alarm.member_id).some("alarm", alarm.alarm).into()
@@ -186,7 +187,7 @@ pub(crate) fn alarms(header: Option<&ResponseHeader>, alarms: &[AlarmMember]) ->
     headed(header).some("alarms", Doc::list(alarms, one)).into()
 }
 
-/// A role's permissions.
+/// Returns the document for a role's permissions.
 pub(crate) fn permissions(header: Option<&ResponseHeader>, all: &[Permission]) -> Doc {
     let one = |permission: &Permission| {
         MapBuilder::new()
@@ -198,7 +199,7 @@ pub(crate) fn permissions(header: Option<&ResponseHeader>, all: &[Permission]) -
     headed(header).some("perm", Doc::list(all, one)).into()
 }
 
-/// How long a lease has left.
+/// Returns the document for a lease's remaining time to live.
 pub(crate) fn time_to_live(answer: &LeaseTimeToLiveResponse) -> Doc {
     let keys = match answer.keys.is_empty() {
         true => Doc::Null,

@@ -1,11 +1,11 @@
-//! A document whose fields keep their order, as the fields of etcd's messages do.
+//! A JSON-like document whose fields keep their order, like the fields of etcd's messages.
 //!
-//! Compat: [`MapBuilder::some`] leaves out what Go's `omitempty` leaves out: zero, false and empty.
+//! Compat: [`MapBuilder::some`] omits the same values as Go's `omitempty`: zero, false and empty.
 
 use base64::Engine as _;
 use serde::ser::{Serialize, SerializeMap as _, Serializer};
 
-/// Any value of a document.
+/// A value in a JSON or YAML document.
 #[derive(Debug, Clone, PartialEq)]
 pub(crate) enum Doc {
     Null,
@@ -19,12 +19,12 @@ pub(crate) enum Doc {
 }
 
 impl Doc {
-    /// Bytes as standard base64.
+    /// Encodes bytes as a standard base64 string.
     pub(crate) fn bytes(bytes: &[u8]) -> Self {
         Self::Text(base64::engine::general_purpose::STANDARD.encode(bytes))
     }
 
-    /// A list of what each item becomes.
+    /// Builds a list by converting each item with `each`.
     pub(crate) fn list<T>(items: impl IntoIterator<Item = T>, each: impl Fn(T) -> Doc) -> Self {
         Self::List(items.into_iter().map(each).collect())
     }
@@ -38,7 +38,7 @@ impl Doc {
             Self::Float(value) => *value == 0.0,
             Self::Text(value) => value.is_empty(),
             Self::List(items) => items.is_empty(),
-            // Compat: an empty message is written as `{}`; only a missing one is left out.
+            // Compat: an empty message is written as `{}`; only an absent message is omitted.
             Self::Map(_) => false,
         }
     }
@@ -108,17 +108,17 @@ impl From<MapBuilder> for Doc {
     }
 }
 
-/// A map under construction.
+/// A builder for a map whose fields keep their insertion order.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct MapBuilder(Vec<(&'static str, Doc)>);
 
 impl MapBuilder {
-    /// An empty one.
+    /// Creates an empty builder.
     pub(crate) fn new() -> Self {
         Self::default()
     }
 
-    /// Adds a field, whatever its value.
+    /// Adds a field, even if its value is zero or empty.
     #[must_use]
     pub(crate) fn with(mut self, name: &'static str, value: impl Into<Doc>) -> Self {
         self.0.push((name, value.into()));

@@ -1,7 +1,7 @@
-//! `-o fields`: a line `"Name" : value` for each field, as etcdctl prints them.
+//! `-o fields`: one line `"Name" : value` per field, as etcdctl prints it.
 //!
-//! Invariant: text is quoted as Go's `%q` does it, so that each field is one line and no data
-//! drives the terminal.
+//! Invariant: text is quoted like Go's `%q`, so that each field is one line and data cannot send
+//! control sequences to the terminal.
 
 use std::fmt::{Display, Write as _};
 
@@ -15,7 +15,7 @@ use proto::mvccpb::event::EventType;
 
 use super::Doc;
 
-/// Lines under construction.
+/// A builder for the output of `-o fields`.
 #[derive(Debug, Default)]
 pub(crate) struct Fields {
     hex: bool,
@@ -23,34 +23,34 @@ pub(crate) struct Fields {
 }
 
 impl Fields {
-    /// No lines yet; with `hex`, ids are written in hexadecimal.
+    /// Creates an empty builder. With `hex`, IDs are written in hexadecimal.
     pub(crate) fn new(hex: bool) -> Self {
         Self { hex, text: String::new() }
     }
 
-    /// The lines.
+    /// Returns the finished output.
     pub(crate) fn text(self) -> String {
         self.text
     }
 
-    /// A value as it is.
+    /// Appends a field with an unquoted value.
     pub(crate) fn value(&mut self, name: &str, value: impl Display) {
         // Writing to a String cannot fail.
         let _ = writeln!(self.text, "\"{name}\" : {value}");
     }
 
-    /// Text or bytes in quotes.
+    /// Appends a field whose text or bytes are quoted.
     pub(crate) fn quoted(&mut self, name: &str, bytes: impl AsRef<[u8]>) {
         self.value(name, quoted(bytes.as_ref()));
     }
 
-    /// Several in quotes on one line.
+    /// Appends a field with several quoted values on one line.
     pub(crate) fn all_quoted(&mut self, name: &str, all: &[String]) {
         let all: String = all.iter().map(|one| format!(" {}", quoted(one.as_bytes()))).collect();
         let _ = writeln!(self.text, "\"{name}\" :{all}");
     }
 
-    /// The id of a member or a cluster.
+    /// Appends a field with a member ID or cluster ID.
     pub(crate) fn id(&mut self, name: &str, id: u64) {
         match self.hex {
             true => self.value(name, format_args!("{id:x}")),
@@ -58,7 +58,7 @@ impl Fields {
         }
     }
 
-    /// The id of a lease.
+    /// Appends a field with a lease ID.
     pub(crate) fn lease(&mut self, name: &str, id: i64) {
         match self.hex {
             true => self.value(name, format_args!("{id:016x}")),
@@ -66,11 +66,13 @@ impl Fields {
         }
     }
 
-    /// An empty line, behind each of several.
+    /// Appends the empty line that ends each item of a list.
     pub(crate) fn end(&mut self) {
         self.text.push('\n');
     }
 
+    /// Appends the fields of a response header.
+    ///
     /// Compat: the revision is omitted if the header has none, as in responses about members.
     pub(crate) fn header(&mut self, header: Option<&ResponseHeader>) {
         let header = header.copied().unwrap_or_default();
@@ -161,7 +163,8 @@ impl Fields {
         self.end();
     }
 
-    /// A document of our own, which etcdctl does not have: its fields under their names.
+    /// Appends every field of an Engram-specific document, for which etcdctl has no `fields`
+    /// layout.
     pub(crate) fn document(&mut self, name: &str, document: &Doc) {
         match document {
             Doc::Map(fields) => {
@@ -187,7 +190,7 @@ impl Fields {
     }
 }
 
-/// Bytes as Go's `%q` writes a string.
+/// Quotes bytes as Go's `%q` quotes a string.
 fn quoted(bytes: &[u8]) -> String {
     let mut text = String::with_capacity(bytes.len() + 2);
     text.push('"');
@@ -220,8 +223,8 @@ fn push(text: &mut String, character: char) {
     };
 }
 
-/// Letters, marks, digits, punctuation and symbols, as in Go; behind another character, since Rust
-/// escapes a mark that stands alone.
+/// Returns whether Go considers a character printable: letters, marks, digits, punctuation and
+/// symbols. The character is tested after an `a`, because Rust escapes a leading combining mark.
 fn is_printable(character: char) -> bool {
     let escaped = format!("a{character}").escape_debug().to_string();
     escaped.chars().eq(['a', character])

@@ -1,10 +1,10 @@
-//! Numbers as people and etcdctl write them: sizes, durations.
+//! Formats sizes, and formats and parses durations, as etcdctl does.
 
 use std::time::Duration;
 
 use go_text::duration;
 
-/// A size in powers of 1000, as etcdctl shows it: `20 kB`, `2.1 GB`.
+/// Formats a size in powers of 1000, as etcdctl does: `20 kB`, `2.1 GB`.
 pub(crate) fn bytes(size: u64) -> String {
     const UNITS: [&str; 7] = ["B", "kB", "MB", "GB", "TB", "PB", "EB"];
     if size < 10 {
@@ -24,9 +24,9 @@ pub(crate) fn bytes(size: u64) -> String {
     }
 }
 
-/// Reads a duration as Go writes it: `5s`, `1m30s`, `500ms`, `0`.
+/// Parses a duration in Go's syntax: `5s`, `1m30s`, `500ms`, `0`.
 ///
-/// *Errors*: the reason, for the flag's message.
+/// *Errors*: a message that explains why the flag's value is invalid.
 pub(crate) fn parse_duration(text: &str) -> Result<Duration, String> {
     duration::parse_unsigned(text)
         .map_err(|_| format!("{text:?} is not a duration; write it like 500ms, 5s or 1m30s"))

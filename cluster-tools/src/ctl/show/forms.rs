@@ -1,7 +1,7 @@
-//! Converts an answer to the complete output formats: a document, fields, and protobuf.
+//! Converts a response to the machine-readable output formats: a document, fields and protobuf.
 //!
-//! Compat: fields are etcdctl's where it has them; where it refuses the format, or prints the
-//! header of an answer alone, the whole answer is given.
+//! Compat: the fields match etcdctl's where it has them. Where etcdctl rejects the format or prints
+//! only the header, the whole response is printed.
 
 use prost::Message as _;
 use proto::etcdserverpb as pb;
@@ -9,30 +9,31 @@ use proto::etcdserverpb as pb;
 use super::fields::Fields;
 use super::{Doc, MapBuilder, answers};
 
-/// An answer.
+/// A response that can be printed in the machine-readable output formats.
 pub(crate) trait PrintableAnswer: Sized {
-    /// For `json` and `yaml`; with `hex`, members' ids are in hexadecimal.
+    /// Returns the document for `-o json` and `-o yaml`. With `hex`, member IDs are hexadecimal.
     fn document(self, hex: bool) -> Doc;
 
-    /// For `fields`.
+    /// Appends the lines for `-o fields`.
     fn fields(self, fields: &mut Fields, hex: bool) {
         fields.document("", &self.document(hex));
     }
 
-    /// For `protobuf`; `None` if it is not an etcd message.
+    /// Returns the encoding for `-o protobuf`, or `None` if the value is not an etcd message.
     fn protobuf(self) -> Option<Vec<u8>> {
         None
     }
 }
 
-/// A document of our own.
+/// Makes a closure that builds an Engram-specific document printable like a response.
 impl<F: FnOnce() -> Doc> PrintableAnswer for F {
     fn document(self, _: bool) -> Doc {
         self()
     }
 }
 
-/// A message with the function that makes its document, and what puts its fields.
+/// Makes an etcd message printable, given an expression for its document and one that appends its
+/// fields.
 macro_rules! answer {
     ($($message:ident, $self:ident, $hex:ident => $document:expr,
         $fields:ident => $put:expr;)*) => {
@@ -52,7 +53,7 @@ macro_rules! answer {
     };
 }
 
-/// An answer that is a header and nothing else.
+/// Makes responses printable that consist only of a header.
 macro_rules! header_alone {
     ($($message:ident),*) => {
         answer!($($message, self, _hex => answers::headed(self.header.as_ref()).into(),
@@ -60,7 +61,7 @@ macro_rules! header_alone {
     };
 }
 
-/// An answer about members.
+/// Makes responses printable that contain a list of members.
 macro_rules! members {
     ($($message:ident, $self:ident => $added:expr;)*) => {
         answer!($($message, $self, hex =>
@@ -179,7 +180,7 @@ fn permissions(fields: &mut Fields, answer: &pb::AuthRoleGetResponse) {
     fields.header(answer.header.as_ref());
     for permission in &answer.perm {
         let kind = proto::authpb::permission::Type::try_from(permission.perm_type);
-        // Compat: with a second blank.
+        // Compat: etcdctl prints an extra space before the permission type.
         let kind = kind.map_or("?", |kind| kind.as_str_name());
         fields.value("PermType", format_args!(" {kind}"));
         fields.quoted("Key", &permission.key);

@@ -1,7 +1,8 @@
-//! How answers look: documents (`json`, `yaml`), tables for people, and etcdctl's simple lines.
+//! The output formats: documents (`json`, `yaml`), human-readable tables, and etcdctl's `simple`
+//! lines.
 //!
-//! Invariants: `json` and `simple` are etcdctl's own, so that scripts port; what a terminal gets
-//! holds no control bytes of the data.
+//! Invariants: `json` and `simple` match etcdctl's output, so that existing scripts keep working;
+//! control bytes in the data never reach a terminal.
 //!
 //! Must not know: where the values come from.
 
@@ -28,31 +29,31 @@ use crate::catalogue::Id;
 const NO_MESSAGE: &str = "protobuf is not supported as output format here: the answer is not a single etcd message; \
  use -o json";
 
-/// How an answer is written to standard output.
+/// The format in which a response is written to standard output.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
 pub(crate) enum Format {
-    /// Columns for people.
+    /// A human-readable table.
     Table,
-    /// One JSON document a line, as etcdctl prints it.
+    /// One JSON document per line, as etcdctl prints it.
     Json,
-    /// The same as YAML.
+    /// The JSON document, written as YAML.
     Yaml,
-    /// etcdctl's bare lines.
+    /// Plain lines, as etcdctl prints by default.
     Simple,
-    /// A line for each field, as etcdctl prints them.
+    /// One line per field, as etcdctl prints it.
     Fields,
-    /// The answer's bytes on the wire, as etcdctl prints them.
+    /// The protobuf encoding of the response, as etcdctl prints it.
     Protobuf,
 }
 
 impl Format {
-    /// Whether it holds the whole answer, for programs.
+    /// Returns whether the format is machine-readable and contains the complete response.
     pub(crate) fn is_whole(self) -> bool {
         !matches!(self, Self::Table | Self::Simple)
     }
 }
 
-/// The chosen format, and `--hex`.
+/// The output settings: the format and `--hex`.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Output {
     pub(crate) format: Format,
@@ -60,7 +61,7 @@ pub(crate) struct Output {
 }
 
 impl Output {
-    /// Writes the form that was asked for; the others are not made.
+    /// Prints a response in the selected format. Only the closure for that format is called.
     pub(crate) fn show(
         &self,
         answer: impl PrintableAnswer,
@@ -74,7 +75,7 @@ impl Output {
         }
     }
 
-    /// An answer whose line says the same in a table.
+    /// Prints a response whose `table` and `simple` output is the same single line.
     pub(crate) fn say(
         &self,
         answer: impl PrintableAnswer,
@@ -82,7 +83,7 @@ impl Output {
     ) -> Result<(), ToolError> {
         match self.format {
             Format::Table | Format::Simple => write(format!("{}\n", line()).as_bytes()),
-            // Compat: an answer that is not an etcd message prints as its plain line.
+            // Compat: a result that is not an etcd message is printed as its plain line.
             Format::Protobuf => match answer.protobuf() {
                 Some(bytes) => write(&bytes),
                 None => write(format!("{}\n", line()).as_bytes()),
@@ -91,9 +92,9 @@ impl Output {
         }
     }
 
-    /// Writes an answer in a format that holds all of it.
+    /// Prints a complete response in a machine-readable format.
     ///
-    /// *Errors*: `NotOffered` if the format needs an etcd message and the answer is not one.
+    /// *Errors*: `NotOffered` if the format is protobuf and the response is not an etcd message.
     pub(crate) fn whole(&self, answer: impl PrintableAnswer) -> Result<(), ToolError> {
         match self.format {
             Format::Fields => {
@@ -118,7 +119,8 @@ impl Output {
             _ => {
                 let text = serde_json::to_string(document)
                     .map_err(|error| ToolError::Io(std::io::Error::other(error)))?;
-                // Compat: Go's encoder keeps these three out of a page's markup.
+                // Compat: Go's JSON encoder escapes `&`, `<` and `>` to make the output safe in
+                // HTML.
                 let text = text.replace('&', "\\u0026");
                 text.replace('<', "\\u003c").replace('>', "\\u003e") + "\n"
             }
@@ -126,12 +128,13 @@ impl Output {
         write(text.as_bytes())
     }
 
-    /// Whether a person reads it in columns.
+    /// Returns whether the output format is the human-readable table.
     pub(crate) fn is_table(&self) -> bool {
         self.format == Format::Table
     }
 
-    /// A key or value as `simple` writes it: raw, escaped for a terminal, or `\xNN` for `--hex`.
+    /// Appends a key or value as a line of `simple` output: raw bytes, escaped text on a terminal,
+    /// or `\xNN` with `--hex`.
     pub(crate) fn raw(&self, bytes: &[u8], into: &mut Vec<u8>) {
         if self.hex {
             into.extend_from_slice(text::hex_escaped(bytes).as_bytes());
@@ -143,13 +146,13 @@ impl Output {
         into.push(b'\n');
     }
 
-    /// A key or value as a table writes it: on one line, without control bytes.
+    /// Formats a key or value for a table cell: on one line, with control bytes escaped.
     pub(crate) fn cell(&self, bytes: &[u8]) -> String {
         if self.hex { text::hex_escaped(bytes) } else { text::printable(bytes) }
     }
 }
 
-/// Writes and flushes; a closed pipe is an error like any other.
+/// Writes to standard output and flushes it. A closed pipe is returned as an ordinary I/O error.
 pub(crate) fn write(bytes: &[u8]) -> Result<(), ToolError> {
     let mut out = std::io::stdout().lock();
     out.write_all(bytes)?;
@@ -157,12 +160,12 @@ pub(crate) fn write(bytes: &[u8]) -> Result<(), ToolError> {
     Ok(())
 }
 
-/// One line.
+/// Writes one line to standard output.
 pub(crate) fn line(text: impl AsRef<str>) -> Result<(), ToolError> {
     write(format!("{}\n", text.as_ref()).as_bytes())
 }
 
-/// One line for the person, not for the pipe.
+/// Writes one line to standard error, so that the user sees it but a pipe does not.
 pub(crate) fn notice(text: impl AsRef<str>) {
     // If standard error is closed, the error cannot be reported.
     drop(writeln!(std::io::stderr().lock(), "{}", text.as_ref()));

@@ -1,8 +1,8 @@
-//! Columns of text.
+//! Formats text as a table with aligned columns.
 //!
-//! Invariant: each row has as many cells as there are headers; no line ends with blanks.
+//! Invariant: each row has as many cells as there are headers; no line has trailing spaces.
 
-/// A table under construction.
+/// A table of text, built row by row.
 #[derive(Debug)]
 pub(crate) struct Table {
     headers: Vec<&'static str>,
@@ -10,7 +10,7 @@ pub(crate) struct Table {
 }
 
 impl Table {
-    /// A table with these headers.
+    /// Creates an empty table with these column headers.
     pub(crate) fn new(headers: &[&'static str]) -> Self {
         Self { headers: headers.to_vec(), rows: Vec::new() }
     }
@@ -21,7 +21,7 @@ impl Table {
         self.rows.push(cells);
     }
 
-    /// Its lines; `nothing` in place of a table without rows.
+    /// Renders the table, or the message `nothing` if it has no rows.
     pub(crate) fn text(&self, nothing: &str) -> String {
         if self.rows.is_empty() {
             return format!("{nothing}\n");
@@ -42,7 +42,7 @@ impl Table {
     }
 }
 
-/// `-` for what is not there.
+/// Returns the text, or `-` if it is empty.
 pub(crate) fn or_dash(text: &str) -> String {
     if text.is_empty() { "-".to_owned() } else { text.to_owned() }
 }

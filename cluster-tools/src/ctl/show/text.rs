@@ -1,21 +1,22 @@
-//! Bytes of keys and values as text that a terminal can be given.
+//! Converts the bytes of keys and values to text that is safe to print on a terminal.
 //!
-//! Invariant: no control character and no character that turns the direction of text comes out
-//! (but line ends and tabs of [`safe_lines`]), so data cannot drive the terminal.
+//! Invariant: the output has no control characters and no bidirectional formatting characters
+//! (except the newlines and tabs that [`safe_lines`] keeps), so data cannot control the terminal.
 
 use std::fmt::Write as _;
 
-/// On one line: unprintable bytes become `\n`, `\t`, `\r`, `\xNN` or `\u{…}`.
+/// Converts bytes to one line of text. Unprintable bytes become `\n`, `\t`, `\r`, `\xNN` or
+/// `\u{…}`.
 pub(crate) fn printable(bytes: &[u8]) -> String {
     escaped(bytes, |_| false)
 }
 
-/// As [`printable`], but line ends and tabs stay.
+/// Escapes bytes like [`printable`], but keeps newlines and tabs.
 pub(crate) fn safe_lines(bytes: &[u8]) -> String {
     escaped(bytes, |character| matches!(character, '\n' | '\t'))
 }
 
-/// `\x6b\x65…`, as etcdctl's `--hex` writes keys and values.
+/// Formats every byte as `\xNN`, as etcdctl's `--hex` does for keys and values.
 pub(crate) fn hex_escaped(bytes: &[u8]) -> String {
     let mut text = String::with_capacity(bytes.len() * 4);
     for byte in bytes {
@@ -54,14 +55,16 @@ fn push(text: &mut String, what: std::fmt::Arguments<'_>) {
     let _ = text.write_fmt(what);
 }
 
-/// Controls beyond ASCII, and what is invisible or turns the direction of text.
+/// Returns whether a character must be escaped: non-ASCII control characters, invisible characters,
+/// and characters that change the text direction.
 fn is_unsafe(character: char) -> bool {
     character.is_control()
         || matches!(character, '\u{200b}'..='\u{200f}' | '\u{2028}'..='\u{202e}'
             | '\u{2060}'..='\u{206f}' | '\u{feff}')
 }
 
-/// Cut to so many characters, with a note on how much is left out.
+/// Truncates text to `characters_max` characters and, if it was longer, appends its full size in
+/// bytes.
 pub(crate) fn shortened(text: String, characters_max: usize, bytes: usize) -> String {
     if text.chars().count() <= characters_max {
         return text;

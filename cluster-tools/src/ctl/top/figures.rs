@@ -1,4 +1,4 @@
-//! The figures of `top`, computed from two samples.
+//! The statistics that `top` displays, computed from two consecutive samples.
 //!
 //! Must not know: terminals.
 
@@ -7,18 +7,18 @@ use super::super::observe::{self, Sample, ScrapedMetrics, voters};
 use super::super::show::figures::bytes;
 use super::super::show::{Doc, MapBuilder, Table};
 
-/// One member's figures.
+/// The statistics of one member, shown as one row of `top`.
 #[derive(Debug)]
 pub(super) struct MemberRow {
     pub(super) name: String,
     pub(super) id: String,
     pub(super) role: &'static str,
-    /// Why there are no figures.
+    /// The error from querying the member. If it is set, the statistics are unavailable.
     pub(super) error: Option<String>,
     pub(super) latency_ms: Option<f64>,
     pub(super) term: u64,
     pub(super) index: u64,
-    /// Entries that the newest member has and this one has not applied.
+    /// The number of entries that the most advanced member has and this member has not applied.
     pub(super) lag: u64,
     pub(super) puts_per_s: Option<f64>,
     pub(super) reads_per_s: Option<f64>,
@@ -30,12 +30,13 @@ pub(super) struct MemberRow {
     quota_used_bytes: u64,
 }
 
-/// The whole cluster.
+/// The statistics of the whole cluster for one refresh of `top`.
 #[derive(Debug)]
 pub(super) struct TopFigures {
     pub(super) rows: Vec<MemberRow>,
     notes: Vec<String>,
-    /// The notes for a terminal: alarms first, one for each kind, with the members' names.
+    /// The warnings to show on a terminal. Alarms come first, one line per type with the members'
+    /// names.
     pub(super) warnings: Vec<String>,
     cluster: u64,
     revision: i64,
@@ -43,7 +44,7 @@ pub(super) struct TopFigures {
 }
 
 impl TopFigures {
-    /// From what is seen now and, for rates, what was seen before.
+    /// Computes the statistics from the current samples. Rates also need the previous samples.
     pub(super) fn of(before: Option<&[Sample]>, now: &[Sample], mut notes: Vec<String>) -> Self {
         let statuses = || now.iter().filter_map(|sample| sample.status.as_ref().ok());
         let newest = statuses().map(|status| status.raft_index).max().unwrap_or(0);
@@ -65,7 +66,7 @@ impl TopFigures {
         }
     }
 
-    /// The cluster's id and revision, and the state of its quorum.
+    /// Returns two summary lines: the cluster's ID and revision, and the state of its quorum.
     pub(super) fn summary(&self) -> [String; 2] {
         let (all, well, quorum) = self.voters;
         let margin = match well.checked_sub(quorum) {
@@ -78,27 +79,27 @@ impl TopFigures {
         ]
     }
 
-    /// The summary and the notes in one line.
+    /// Returns the summary and the notes as one line.
     pub(super) fn headline(&self) -> String {
         let notes =
             if self.notes.is_empty() { "no alarms".to_owned() } else { self.notes.join("; ") };
         format!("{}  {notes}", self.summary().join("  "))
     }
 
-    /// Why members are down, one line each.
+    /// Returns one line with the error for each member that is down.
     pub(super) fn reasons(&self) -> Vec<String> {
         let reason = |row: &MemberRow| Some(format!("{}: {}", row.name, row.error.as_ref()?));
         self.rows.iter().filter_map(reason).collect()
     }
 
-    /// The rows in words.
+    /// Returns the members' statistics as a text table.
     pub(super) fn table(&self) -> Table {
         let mut table = Table::new(&HEADERS);
         self.rows.iter().for_each(|row| table.row(row.cells()));
         table
     }
 
-    /// Figures with their units in the names.
+    /// Returns the statistics as a document, with the units in the field names.
     pub(super) fn document(&self) -> Doc {
         let (all, well, quorum) = self.voters;
         MapBuilder::new()
@@ -113,14 +114,14 @@ impl TopFigures {
     }
 }
 
-/// The columns.
+/// The column headers of `top`.
 pub(super) const HEADERS: [&str; 13] = [
     "MEMBER", "ID", "ROLE", "LATENCY", "TERM", "INDEX", "LAG", "PUT/S", "READ/S", "TXN/S",
     "SYNC P99", "DB SIZE", "QUOTA",
 ];
 
 impl MemberRow {
-    /// One text for each header.
+    /// Returns the row's cells, in the order of the column headers.
     pub(super) fn cells(&self) -> Vec<String> {
         if self.error.is_some() {
             return vec![self.name.clone(), self.id.clone(), "DOWN".to_owned()];
@@ -212,7 +213,7 @@ fn row(before: Option<&[Sample]>, now: &Sample, newest: u64) -> MemberRow {
     }
 }
 
-/// Since the member's start.
+/// Returns the 99th percentile of the WAL fsync duration since the member started, in milliseconds.
 fn sync_p99_ms(metrics: &ScrapedMetrics) -> Option<f64> {
     let seconds = metrics.quantile("etcd_disk_wal_fsync_duration_seconds", 0.99)?;
     seconds.is_finite().then_some(seconds * 1000.0)
@@ -223,7 +224,7 @@ fn rate(before: Option<&[Sample]>, now: &Sample, name: &str) -> Option<f64> {
     let before = before?.iter().find(|sample| sample.target.endpoint == *endpoint)?;
     let (then, later) = (before.metrics.as_ref()?.sum(name)?, now.metrics.as_ref()?.sum(name)?);
     let passed_s = now.at.duration_since(before.at).as_secs_f64();
-    // A counter that fell is one of a process that started again.
+    // If the counter decreased, the member has restarted and there is no valid rate.
     (passed_s > 0.0 && later >= then).then(|| (later - then) / passed_s)
 }
 

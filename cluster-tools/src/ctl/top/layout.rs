@@ -1,7 +1,7 @@
-//! Fits the figures of `top` into a terminal's width and height.
+//! Fits the output of `top` into a terminal's width and height.
 //!
-//! Invariants: alarms come first. A number is shown whole or its column is listed as hidden, and
-//! other text that is cut ends with `…`.
+//! Invariants: alarms come first. A number is never truncated: its column is either shown in full
+//! or listed as hidden. Other text that is truncated ends with `…`.
 //!
 //! Must not know: how lines are drawn.
 
@@ -14,10 +14,10 @@ const DISPENSABLE: [&str; 11] = [
     "ID", "TERM", "INDEX", "TXN/S", "DB SIZE", "LATENCY", "READ/S", "SYNC P99", "PUT/S", "QUOTA",
     "LAG",
 ];
-/// *Units*: characters. Longer names are shortened before a column is hidden.
+/// The width to which member names are shortened before any column is hidden. *Units*: characters.
 const NAME_WIDTH: usize = 16;
 
-/// What a line shows, which decides its colour.
+/// The kind of a line of output, which determines its color.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum LineStyle {
     Plain,
@@ -27,7 +27,7 @@ pub(super) enum LineStyle {
     Hint,
 }
 
-/// Returns at most `height` lines of at most `width` characters.
+/// Lays out the output of `top` in at most `height` lines of at most `width` characters.
 pub(super) fn lines(picture: &TopFigures, width: usize, height: usize) -> Vec<(String, LineStyle)> {
     let paragraph = |text: &str, style| {
         wrap(&printable(text.as_bytes()), width).into_iter().map(move |line| (line, style))
@@ -88,7 +88,7 @@ fn table(rows: &[MemberRow], hidden: &[&str], name_width: usize) -> String {
     table.text("no members")
 }
 
-/// Cuts out the middle of a name, because members' names differ at their start or their end.
+/// Shortens a name by removing its middle, because member names differ at the start or at the end.
 fn shorten_name(name: &str, width: usize) -> String {
     let length = name.chars().count();
     if length <= width {
@@ -105,7 +105,7 @@ fn shorten(text: &str, width: usize) -> String {
     text.chars().take(width.saturating_sub(1)).chain(['…']).collect()
 }
 
-/// Breaks a text into lines at blanks.
+/// Wraps text at spaces into lines of at most `width` characters.
 fn wrap(text: &str, width: usize) -> Vec<String> {
     let mut lines: Vec<String> = Vec::new();
     for word in text.split(' ') {

@@ -1,9 +1,9 @@
-//! `top`: the members live on the terminal, or once as a table.
+//! `top`: shows the members' statistics live on the terminal, or prints them once as a table.
 //!
 //! Invariants: the terminal is restored on every exit, even after a signal or a panic; without a
-//! terminal the table is printed once. Rates need two samples, so the first shows no rates.
+//! terminal the table is printed once. Rates need two samples, so the first screen shows no rates.
 //!
-//! Must not know: how a member is asked.
+//! Must not know: how a member is queried.
 
 mod figures;
 mod layout;
@@ -25,20 +25,21 @@ use figures::TopFigures;
 /// Options of `top`.
 #[derive(Debug, Args)]
 pub(crate) struct Top {
-    /// Print one table and end.
+    /// Print one table and exit.
     #[arg(long)]
     once: bool,
-    /// Time between two looks.
+    /// The interval between refreshes.
     #[arg(long, default_value = "1s", value_parser = parse_duration)]
     interval: Duration,
 }
 
-/// Less would be a load of its own.
+/// The shortest refresh interval. Polling more often would itself put load on the cluster.
 const INTERVAL_MIN: Duration = Duration::from_millis(100);
 
 pub(crate) async fn run(global: &Global, top: Top) -> Result<(), ToolError> {
     let interval = top.interval.max(INTERVAL_MIN);
-    // A silent member must not hold the picture up for longer than it takes to look twice.
+    // Cap the timeout, so that an unresponsive member delays a refresh by at most two default
+    // intervals.
     let mut brisk = global.clone();
     brisk.command_timeout = global.command_timeout.min(Duration::from_secs(2));
     brisk.dialing.request_timeout = Some(brisk.command_timeout);
@@ -74,7 +75,7 @@ async fn once(global: &Global, interval: Duration) -> Result<(), ToolError> {
     )
 }
 
-/// Returns all samples, and a note if the members could not be listed.
+/// Samples all members. Also returns a note if the members could not be listed.
 async fn look(global: &Global) -> Result<(Vec<Sample>, Vec<String>), ToolError> {
     let (targets, unlisted) = observe::targets(global).await;
     let samples = observe::look(global, &targets).await;
@@ -90,7 +91,7 @@ async fn look(global: &Global) -> Result<(Vec<Sample>, Vec<String>), ToolError> 
 async fn live(global: &Global, interval: Duration) -> Result<(), ToolError> {
     let (mut interrupt, mut terminate) =
         (signal(SignalKind::interrupt())?, signal(SignalKind::terminate())?);
-    // From here on the terminal is ours; ratatui also gives it back when we panic.
+    // This takes over the terminal. ratatui restores it on a panic too.
     let mut terminal = ratatui::try_init()?;
     let mut keys = quitting_keys();
     let outcome = async {
@@ -119,7 +120,8 @@ async fn live(global: &Global, interval: Duration) -> Result<(), ToolError> {
     outcome
 }
 
-/// Signals when q, Esc or Ctrl-C is pressed. Reads on a thread: a terminal cannot be awaited.
+/// Returns a channel that signals when q, Esc or Ctrl-C is pressed. The keys are read on a separate
+/// thread, because reading from a terminal blocks.
 fn quitting_keys() -> mpsc::Receiver<()> {
     let (quit, pressed) = mpsc::channel(1);
     std::thread::spawn(move || {
@@ -132,7 +134,8 @@ fn quitting_keys() -> mpsc::Receiver<()> {
                 _ => false,
             };
             if quits && key.kind == KeyEventKind::Press {
-                // A full queue says it already; a closed one means that we are ending.
+                // The error is ignored: a full channel already holds the signal, and a closed one
+                // means that the command is exiting.
                 let _ = quit.try_send(());
                 return;
             }

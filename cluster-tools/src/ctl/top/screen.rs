@@ -1,6 +1,6 @@
-//! The picture on a terminal.
+//! Draws the screen of `top` on a terminal.
 //!
-//! Must not know: where the figures come from.
+//! Must not know: where the statistics come from.
 
 use ratatui::Frame;
 use ratatui::style::{Color, Style};
@@ -12,7 +12,7 @@ use super::layout::{self, LineStyle};
 
 const KEYS: &str = "q quits";
 
-/// Draws the figures, and below them the keys that work.
+/// Draws the statistics, and below them a hint about the available keys.
 pub(super) fn draw(frame: &mut Frame<'_>, picture: &TopFigures) {
     let area = frame.area();
     let mut lines = layout::lines(picture, area.width.into(), area.height.into());
@@ -21,7 +21,7 @@ pub(super) fn draw(frame: &mut Frame<'_>, picture: &TopFigures) {
     frame.render_widget(Paragraph::new(lines.collect::<Vec<_>>()), area);
 }
 
-/// Draws the error when no member answers.
+/// Draws the error that is shown when no member responds.
 pub(super) fn draw_error(frame: &mut Frame<'_>, error: &str) {
     let error = Line::styled(error.to_owned(), style(LineStyle::Fault));
     let lines = vec![error, Line::styled(KEYS, style(LineStyle::Hint))];

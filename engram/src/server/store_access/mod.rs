@@ -1,8 +1,9 @@
-//! `--store-access=owner`: keeps other local users and pods out of a member. Write access to the
-//! store of `engram dev --containers` gives control of the cluster, and root on the machine.
+//! `--store-access=owner`: keeps other local users and pods from connecting to a member. Write
+//! access to the store of `engram dev --containers` gives control of the cluster, and root on the
+//! machine.
 //!
-//! Invariant: a connection whose owner cannot be established is rejected.
-//! Must not know: what a connection carries.
+//! Invariant: a connection whose owner cannot be determined is rejected. Must not know: what a
+//! connection carries.
 
 mod socket_owner;
 
@@ -22,7 +23,8 @@ use socket_owner::SocketOwner;
 /// The cgroup under which the kubelet runs all pods.
 const PODS_CGROUP: &str = "kubepods";
 
-/// Admits root, the user of this process, and the user who started it through sudo.
+/// A connection filter that admits root, the user of this process, and the user who started it
+/// through sudo.
 #[derive(Debug)]
 pub(crate) struct OwnerFilter {
     uids: Vec<u32>,
@@ -63,8 +65,8 @@ impl ConnectionFilter for OwnerFilter {
         if !self.uids.contains(&uid) {
             return Err(format!("user {uid} did not start this member; see --store-access"));
         }
-        // A pod on the host's network shares the loopback interface, and may run as any user. Only
-        // root can look into other users' processes.
+        // A pod on the host's network shares the loopback interface and may run as any user, so the
+        // user ID is not enough. Only root can inspect other users' processes.
         let is_node = geteuid().is_root() && Path::new(RUN_FOLDER).exists();
         if is_node && !is_held_outside_pods("/proc", inode) {
             return Err("the client runs in a pod, or has exited; see --store-access".to_owned());
@@ -79,7 +81,8 @@ fn is_held_outside_pods(proc: &str, inode: u32) -> bool {
         let cgroups = fs::read_to_string(format!("{proc}/{process}/cgroup")).ok()?;
         cgroups.lines().map(|line| line.matches(PODS_CGROUP).count()).max()
     };
-    // This process may itself run in a pod of another cluster.
+    // This process may itself run in a pod of another cluster, so only deeper nesting counts as a
+    // pod.
     let own_depth = pod_depth("self").unwrap_or(0);
     let socket = PathBuf::from(format!("socket:[{inode}]"));
     let entries = |folder: &str| fs::read_dir(folder).into_iter().flatten().flatten();
@@ -94,14 +97,15 @@ fn is_held_outside_pods(proc: &str, inode: u32) -> bool {
     holder.is_some_and(|pid| pod_depth(pid).unwrap_or(usize::MAX) <= own_depth)
 }
 
-/// Keeps a member's port from other users, also after the member has been killed: the API server
-/// and the other members would trust any process on that port. The member binds it with
-/// `SO_REUSEPORT`, which works only among sockets of one user.
+/// Reserves a member's port against other users, even after the member has been killed, because the
+/// API server and the other members would trust any process on that port. The member binds the port
+/// with `SO_REUSEPORT`, which works only among sockets of one user.
 pub(crate) fn reserve_port(port: u16) -> Result<Socket> {
     let address = SocketAddrV4::new(Ipv4Addr::LOCALHOST, port);
     let reserve = || {
         let socket = Socket::new(Domain::IPV4, Type::STREAM, None)?;
-        // Order: the bind tolerates closed connections of an earlier run, but no listener.
+        // Order: `SO_REUSEADDR` is set only for the bind, which then tolerates closed connections
+        // from an earlier run but not a listener.
         socket.set_reuse_address(true)?;
         socket.bind(&address.into())?;
         socket.set_reuse_address(false)?;

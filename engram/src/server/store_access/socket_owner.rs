@@ -7,7 +7,8 @@ use std::net::{IpAddr, SocketAddr};
 
 use socket2::{Domain, Protocol, Socket, Type};
 
-// *Source*: Linux's `netlink.h`, `sock_diag.h` and `inet_diag.h`.
+// Constants of the netlink socket diagnostics API. *Source*: Linux's `netlink.h`, `sock_diag.h` and
+// `inet_diag.h`.
 const AF_NETLINK: i32 = 16;
 const NETLINK_SOCK_DIAG: i32 = 4;
 const SOCK_DIAG_BY_FAMILY: u16 = 20;
@@ -17,19 +18,20 @@ const AF_INET6: u8 = 10;
 const IPPROTO_TCP: u8 = 6;
 const TCP_LISTEN: u8 = 10;
 const REQUEST_BYTES: u32 = 72;
-// Offsets in a response: a `nlmsghdr`, then an `inet_diag_msg` or an error number.
+// Byte offsets in a response, which is a `nlmsghdr` followed by an `inet_diag_msg` or an error
+// number.
 const TYPE_AT: usize = 4;
 const ERROR_AT: usize = 16;
 const STATE_AT: usize = 17;
 const UID_AT: usize = 80;
 const INODE_AT: usize = 84;
 
-/// A socket that a process holds open.
+/// The owner and the inode of a socket that a process holds open.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) struct SocketOwner {
     /// The user who created the socket.
     pub(super) uid: u32,
-    /// The socket's number in `/proc/PID/fd`.
+    /// The socket's inode number, as shown in `/proc/PID/fd`.
     pub(super) inode: u32,
 }
 
@@ -40,7 +42,8 @@ impl SocketOwner {
     pub(super) fn find(client: SocketAddr, server: SocketAddr) -> io::Result<Self> {
         let protocol = Some(Protocol::from(NETLINK_SOCK_DIAG));
         let mut kernel = Socket::new(Domain::from(AF_NETLINK), Type::DGRAM, protocol)?;
-        // The response is queued before `send` returns.
+        // The read never needs to block, because the kernel queues the response before `send`
+        // returns.
         kernel.set_nonblocking(true)?;
         kernel.send(&request(client, server))?;
         let mut response = [0; 1024];
@@ -52,8 +55,8 @@ impl SocketOwner {
             return Err(io::Error::from_raw_os_error(number));
         }
         let [uid, inode] = [UID_AT, INODE_AT].map(|at| u32::from_ne_bytes(word(at)));
-        // The kernel reports a closed socket as root's, without an inode. In place of a socket that
-        // is gone, it reports a listener on the same port.
+        // The kernel reports a closed socket as owned by root, without an inode. If the socket no
+        // longer exists, the kernel reports a listener on the same port instead.
         if inode == 0 || response[STATE_AT] == TCP_LISTEN {
             return Err(io::Error::other("the client has closed its socket"));
         }
@@ -69,7 +72,7 @@ fn request(client: SocketAddr, server: SocketAddr) -> Vec<u8> {
     bytes.extend([0; 8]); // Sequence number and sender.
     let family = if client.ip().to_canonical().is_ipv4() { AF_INET } else { AF_INET6 };
     bytes.extend([family, IPPROTO_TCP, 0, 0]);
-    bytes.extend([0xff; 4]); // Any state.
+    bytes.extend([0xff; 4]); // Match any TCP state.
     bytes.extend(client.port().to_be_bytes());
     bytes.extend(server.port().to_be_bytes());
     for address in [client, server] {
@@ -78,7 +81,7 @@ fn request(client: SocketAddr, server: SocketAddr) -> Vec<u8> {
             IpAddr::V6(ip) => bytes.extend(ip.octets()),
         }
     }
-    bytes.extend([0; 4]); // Any interface.
-    bytes.extend([0xff; 8]); // No cookie.
+    bytes.extend([0; 4]); // Match any interface.
+    bytes.extend([0xff; 8]); // No socket cookie.
     bytes
 }

@@ -1,4 +1,4 @@
-//! What the API server creates, keeps, renews and trusts in `--cert-dir`.
+//! Tests which files the API server creates, keeps, renews and trusts in `--cert-dir`.
 
 use credentials::Certificate;
 use serde_json::{Value, json};
@@ -8,7 +8,7 @@ use super::x509::{DAY, Issuer, Pair, cn, now, org, to_base64};
 
 const ADMIN: &str = "engram-admin system:masters";
 
-/// Starts a server, and checks that it left the folder's files as they were.
+/// Starts a server, and checks that it did not change the existing files in the certificate folder.
 async fn start_without_changes(rig: &Rig, flags: &str) -> crate::support::Process {
     let before = rig.cert_dir();
     let server = rig.apiserver(flags).await;
@@ -69,7 +69,8 @@ async fn a_ca_that_cannot_sign_is_kept_and_named_in_the_error() {
     let (started, text) = rig.run(&rig.apiserver_line("")).await;
     assert!(!started && text.contains("cannot be created without pki/ca.key"), "{text}");
 
-    // With a serving certificate the key is not needed, and no flag says to trust this CA.
+    // With a serving certificate the CA's key is not needed. No flag makes the server trust this CA
+    // for clients.
     rig.write_pair("pki/apiserver", &ca.issue(&[cn("api")]));
     let _server = start_without_changes(&rig, "").await;
     let user = ca.issue(&[org("system:masters"), cn("joe")]);
@@ -79,7 +80,7 @@ async fn a_ca_that_cannot_sign_is_kept_and_named_in_the_error() {
 
 #[tokio::test]
 async fn an_operators_certificates_and_kubeconfigs_are_never_replaced() {
-    // The operator has signed them with the CA that Engram generated.
+    // The operator has signed these certificates with the CA that Engram generated.
     let (rig, ca) = (Rig::start().await, Issuer::new("engram-ca"));
     rig.write_pair("pki/ca", &ca.pair);
     let expiring = || ((now() - DAY) | 1)..now() + DAY;
@@ -103,7 +104,7 @@ async fn certificates_of_the_first_releases_are_renewed_under_the_same_ca() {
     rig.write_pair("pki/ca", &ca.pair);
     rig.write_pair("pki/apiserver", &old(&[cn("kube-apiserver")]));
     rig.write_pair("pki/admin", &Pair { certificate: certificate.clone(), key: key.clone() });
-    // As `kubectl config set-context` leaves it.
+    // A kubeconfig in the form in which `kubectl config set-context` writes it.
     let kubeconfig = format!(
         "clusters:\n- {{name: engram, cluster: {{server: 'https://127.0.0.1:1'}}}}\n\
          contexts:\n- {{name: engram, context: {{namespace: shop}}}}\n\
@@ -134,7 +135,7 @@ async fn a_generated_folder_works_without_the_key_of_its_ca() {
     assert_eq!(rig.admin().await.whoami(&[]).await, ADMIN);
 }
 
-/// Java's fabric8 client reads a key with any other label as RSA.
+/// The EC label matters because Java's fabric8 client reads a key with any other label as RSA.
 #[tokio::test]
 async fn kubeconfigs_label_their_keys_as_ec_and_trust_the_serving_certificate() {
     let rig = Rig::start().await;

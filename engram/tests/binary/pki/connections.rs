@@ -1,4 +1,4 @@
-//! Clients that hang up, time out or are too many, and APIs that are switched off.
+//! Tests clients that disconnect, time out or exceed the connection limit, and disabled APIs.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -32,7 +32,8 @@ fn service(name: &str) -> Value {
     json!({"metadata": {"name": name}, "spec": {"type": "NodePort", "ports": [{"port": 80}]}})
 }
 
-/// Returns the texts at a JSON pointer in all objects of a list, but the server's own Service.
+/// Returns the strings at a JSON pointer in all objects of a list, except for the `kubernetes`
+/// Service.
 async fn list(client: &mut Client, path: &str, pointer: &str) -> BTreeSet<String> {
     let (_, list) = client.get(path).await;
     let texts = list["items"].as_array().expect("a list").iter();
@@ -46,7 +47,7 @@ async fn writes_of_clients_that_hang_up_are_whole_and_audited() {
     let mut server = start_with_audit(&rig).await;
     let (_, user) = read_kubeconfig(&rig.path("pki/admin.kubeconfig"));
     let mut admin = rig.admin().await;
-    // The clients wait longer and longer, until some of their writes take effect.
+    // Each client waits longer before it disconnects, until some of the writes take effect.
     let mut round = 0;
     while list(&mut admin, SERVICES, "/metadata/name").await.len() < 8 {
         round += 1;
@@ -59,7 +60,7 @@ async fn writes_of_clients_that_hang_up_are_whole_and_audited() {
         delay.reset();
         delay.tick().await;
     }
-    // A server that stops finishes these writes and their events first.
+    // A stopping server first finishes these writes and their audit events.
     assert!(server.end(Signal::TERM).await.0.success());
     let _server = rig.apiserver("").await;
     let mut admin = rig.admin().await;

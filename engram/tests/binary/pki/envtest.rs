@@ -1,5 +1,5 @@
-//! The flags, files and probes of controller-runtime's envtest 0.25.
-//! `make long` runs envtest itself.
+//! Tests compatibility with the flags, files and probes of controller-runtime's envtest 0.25. `make
+//! long` runs envtest itself.
 
 use std::process::Stdio;
 

@@ -1,4 +1,4 @@
-//! Which user a certificate, a signing request or a header stands for.
+//! Tests which user identity is derived from a certificate, a signing request or a header.
 
 use rcgen::KeyPair;
 use serde_json::{Value, json};
@@ -46,7 +46,7 @@ async fn the_signer_signs_only_the_name_that_was_approved() {
         let pair = Pair { certificate: certificate.await, key: key.serialize_pem() };
         let mut holder = Client::connect(dev.port + 300, None, Some(&pair)).await;
         assert_eq!(holder.whoami(&[]).await, "system:node:n1 system:nodes", "{index}");
-        // Other programs may read the first common name.
+        // The other name must be absent, because other programs may read the first common name.
         let der = credentials::pem::certificates(pair.certificate.as_bytes()).expect("PEM");
         assert!(!String::from_utf8_lossy(&der[0]).contains(other), "{index}");
     }
@@ -112,7 +112,7 @@ async fn client_certificates_are_read_as_go_reads_them() {
     }
     let user = connect(&[cn("joe"), uid(b"7")]).await.user_info(&[]).await;
     assert_eq!(user.expect("a user")["uid"], "7");
-    // An empty name is no user, so the groups do not count.
+    // An empty common name identifies no user, so the certificate's groups are ignored.
     let mut nameless = connect(&[org("system:masters"), cn("root"), cn("")]).await;
     assert_eq!(nameless.get("/version").await.0, 200);
     assert_ne!(nameless.get("/api/v1/secrets").await.0, 200);

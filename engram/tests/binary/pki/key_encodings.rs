@@ -1,4 +1,4 @@
-//! Every flag that names a key file accepts the usual encodings, curves and certificates.
+//! Tests that every flag for a key file accepts the common encodings, curves and certificates.
 
 use credentials::{SigningKey, pem};
 use rcgen::KeyPair;
@@ -9,7 +9,7 @@ use super::x509::{DAY, Issuer, cn, der, now, org};
 use crate::support::{Process, free_ports};
 use crate::tls::{engram_server, flags};
 
-/// The default timeouts are too short for a busy machine.
+/// The `ctl` command with longer timeouts, because the defaults are too short on a busy machine.
 const CTL: &str = "ctl --dial-timeout=30s --command-timeout=30s";
 const RSA: &str = include_str!("../../../../objects/credentials/tests/rsa.pem");
 
@@ -147,7 +147,7 @@ async fn certificates_of_version_1_work_for_every_client_but_sign_no_others() {
     rig.write("ca.crt", &ca.pair.certificate);
     rig.write_pair("server", &ca.issue(&[cn("server")]));
     rig.write_pair("joe", &joe);
-    // The store speaks TLS 1.2 here, and the API server TLS 1.3.
+    // This setup makes the store use TLS 1.2 and the API server TLS 1.3.
     let tls = format!(
         "--cert-file {folder}/server.crt --key-file {folder}/server.key --client-cert-auth \
          --trusted-ca-file {folder}/ca.crt --tls-max-version TLS1.2"

@@ -1,4 +1,4 @@
-//! Certificates, keys, the certificate folder and the connections of the API server.
+//! Tests the API server's certificates, keys, certificate folder and connections.
 
 mod cert_dir;
 mod connections;

@@ -1,4 +1,5 @@
-//! A store, API servers over it, and an HTTPS client that presents any certificate and header.
+//! A test fixture with a store, API servers that use it, and an HTTPS client that can send any
+//! certificate and header.
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
@@ -68,7 +69,7 @@ impl Rig {
         command
     }
 
-    /// Runs a command to its end, and returns whether it succeeded and its standard error.
+    /// Runs a command to completion, and returns whether it succeeded and its standard error.
     pub(super) async fn run(&self, line: &str) -> (bool, String) {
         let output = tokio::time::timeout(PATIENCE, self.command(line).output()).await;
         let output = output.unwrap_or_else(|_| panic!("{line} keeps running")).expect("it runs");
@@ -119,7 +120,7 @@ pub(super) async fn dial(port: u16, ca: Option<&str>, user: Option<&Pair>) -> Tl
     TlsConnector::from(Arc::new(config)).connect(name, socket).await.expect("the server is trusted")
 }
 
-/// Returns the CAs and the user's pair from a kubeconfig that Engram wrote.
+/// Returns the CAs and the user's certificate and key from a kubeconfig that Engram wrote.
 pub(super) fn read_kubeconfig(path: &Path) -> (String, Pair) {
     let file: Value = serde_json::from_slice(&std::fs::read(path).expect("a file")).expect("JSON");
     let user = &file["users"][0]["user"];
@@ -129,7 +130,7 @@ pub(super) fn read_kubeconfig(path: &Path) -> (String, Pair) {
     (ca, Pair { certificate, key })
 }
 
-/// One HTTP/1.1 connection.
+/// A client with a single HTTP/1.1 connection.
 pub(super) struct Client(SendRequest<String>);
 
 impl Client {
@@ -172,7 +173,7 @@ impl Client {
         self.send(&format!("GET {path}"), &[], &Value::Null).await
     }
 
-    /// Returns the user of a request, or its status code.
+    /// Returns the user that a request authenticates as, or the status code if it fails.
     pub(super) async fn user_info(&mut self, headers: Headers<'_>) -> Result<Value, u16> {
         let line = "POST /apis/authentication.k8s.io/v1/selfsubjectreviews";
         let review = json!({"apiVersion": "authentication.k8s.io/v1", "kind": "SelfSubjectReview"});
@@ -194,7 +195,7 @@ impl Client {
     }
 }
 
-/// Repeats an attempt until it returns something.
+/// Repeats an attempt until it returns a value, and panics after a timeout.
 pub(super) async fn eventually<T>(claim: &str, mut attempt: impl AsyncFnMut() -> Option<T>) -> T {
     let deadline = Instant::now() + PATIENCE;
     let mut pulse = tokio::time::interval(Duration::from_millis(100));

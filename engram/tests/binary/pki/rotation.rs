@@ -37,7 +37,8 @@ async fn a_new_serving_pair_is_served_and_half_of_one_is_not() {
     let _server = rig.apiserver(flags).await;
 
     rig.write("server.crt", &new.certificate);
-    // The server reads its files every second, so it has seen the half by the end.
+    // The server reads its files every second, so within three seconds it has seen the new
+    // certificate without its key.
     let until = now() + 3;
     eventually("the old pair stays", async || {
         assert_eq!(served_certificate(rig.port).await, old.certificate);
@@ -71,7 +72,8 @@ async fn a_removed_ca_is_not_trusted_even_on_an_open_connection() {
     assert_eq!(user.whoami(&[]).await, "ann");
     assert_eq!(proxy.whoami(header).await, "bob");
 
-    // A half-written file keeps its CAs, and does not hold up the other file.
+    // A half-written file leaves its previous CAs in effect, and does not block the reload of the
+    // other file.
     rig.write("users.crt", &new_users.pair.certificate[..100]);
     rig.write("proxies.crt", &new_proxies.pair.certificate);
     eventually("the old proxy is rejected", async || {
@@ -175,7 +177,7 @@ async fn the_controllers_follow_the_certificates_in_their_kubeconfig() {
     wait_for_account(&mut client, "later").await;
 }
 
-/// Returns a certificate of 300 days, as the API server issues it, that is due at this time.
+/// Returns a 300-day certificate, as the API server issues it, that is due for renewal at `due_at`.
 fn own_certificate(ca: &Issuer, name: &str, due_at: i64) -> Pair {
     let key = ca.issue(&[]).key;
     let public = SigningKey::from_pem(&key).expect("a key").public().clone();
@@ -184,7 +186,7 @@ fn own_certificate(ca: &Issuer, name: &str, due_at: i64) -> Pair {
         0 => 1,
         _ => u8::from_str_radix(&digest[2 * at - 2..2 * at], 16).expect("hex digits"),
     });
-    // The signer starts the certificate five minutes early.
+    // The signer backdates the certificate by five minutes.
     let now_seconds = due_at - 200 * DAY + 300;
     let terms = Terms { usages: &[], now_seconds, seconds: 300 * DAY, serial };
     let request = CertificateRequest::new(name, Vec::new(), Vec::new()).with_key(&public);
@@ -243,7 +245,8 @@ async fn a_certificate_file_that_hangs_delays_no_request() {
     let made = std::process::Command::new("mkfifo").arg(rig.path("pipe")).status();
     assert!(made.expect("mkfifo runs").success());
     std::fs::rename(rig.path("pipe"), rig.path("server.crt")).expect("renamed");
-    // A pipe opens for writing once the server reads it, and that read lasts while it stays open.
+    // Opening a pipe for writing succeeds once the server is reading it, and the server's read
+    // blocks while the pipe stays open.
     let _pipe = eventually("the server reads the pipe", async || {
         tokio::net::unix::pipe::OpenOptions::new().open_sender(rig.path("server.crt")).ok()
     })
@@ -291,7 +294,7 @@ async fn dev_keeps_working_when_the_operator_renews_its_serving_certificate() {
         (served_certificate(ports + 300).await == new.certificate).then_some(())
     })
     .await;
-    // So many pods need new connections.
+    // Create enough pods to force new connections to the API server.
     let labels = json!({"app": "web"});
     let pod = json!({"metadata": {"labels": labels},
         "spec": {"containers": [{"name": "c", "image": "i"}]}});

@@ -1,4 +1,5 @@
-//! Builds certificates and signing requests byte by byte, also those that libraries do not write.
+//! Builds certificates and signing requests byte by byte, including unusual forms that libraries do
+//! not produce.
 
 use std::ops::Range;
 
@@ -41,7 +42,7 @@ pub(super) fn bmp(number: u8, value: &str) -> Vec<u8> {
     attribute(number, 0x1e, &value.encode_utf16().flat_map(u16::to_be_bytes).collect::<Vec<_>>())
 }
 
-/// Encodes a name. A component may be several attributes, joined.
+/// Encodes a distinguished name. A component may consist of several concatenated attributes.
 pub(super) fn name(components: &[Vec<u8>]) -> Vec<u8> {
     der(0x30, &[&components.iter().flat_map(|it| der(0x31, &[it])).collect::<Vec<_>>()])
 }
@@ -77,7 +78,7 @@ pub(super) struct Pair {
     pub(super) key: String,
 }
 
-/// A CA.
+/// A certificate authority that issues test certificates.
 pub(super) struct Issuer {
     name: Vec<u8>,
     key: KeyPair,
@@ -107,7 +108,7 @@ impl Issuer {
         ca
     }
 
-    /// Issues what `openssl x509 -req` does without `-extfile`.
+    /// Issues a version 1 certificate, as `openssl x509 -req` does without `-extfile`.
     pub(super) fn issue_version_1(&self, subject: &[Vec<u8>], key: &KeyPair) -> Pair {
         let (public, validity) = (key.subject_public_key_info(), now() - DAY..now() + DAY);
         let certificate = self.certify(&name(subject), &public, validity, &[]);
@@ -116,7 +117,8 @@ impl Issuer {
 
     /// Issues a certificate for 127.0.0.1 that is valid now.
     pub(super) fn issue(&self, subject: &[Vec<u8>]) -> Pair {
-        // Never at midnight, like the certificates of the first releases.
+        // An odd start time is never midnight, which is when the certificates of the first releases
+        // start.
         self.issue_during(subject, (now() - DAY) | 1..now() + 90 * DAY)
     }
 
@@ -135,7 +137,7 @@ impl Issuer {
         self.certify(&name(subject), key, validity, &alternative_names(&[b"\x87\x04\x7f\0\0\x01"]))
     }
 
-    /// Without an extension, the certificate has version 1.
+    /// Signs a certificate. Without an extension, the certificate has version 1.
     fn certify(
         &self,
         subject: &[u8],

@@ -42,7 +42,8 @@ impl ControlPlane {
         Self::start(binary, folder, &line, "pki", (store, port)).await
     }
 
-    /// Starts an API server that encrypts, which `engram dev` cannot do, on the store of `self`.
+    /// Starts an API server with encryption at rest on the store of `self`, because `engram dev`
+    /// cannot encrypt.
     async fn encrypting(&self, binary: &Path, folder: &Path) -> Self {
         std::fs::copy(format!("{FOLDER}/encryption.yaml"), folder.join("keys")).expect("copied");
         let more = "--etcd-prefix=/encrypted --encryption-provider-config=keys";
@@ -141,7 +142,7 @@ fn name(object: &Value) -> &str {
     object["metadata"]["name"].as_str().expect("a name")
 }
 
-/// Whether two values are equal, except that objects in the first may have more fields.
+/// Returns whether two values are equal, except that objects in the first may have more fields.
 fn contains(whole: &Value, part: &Value) -> bool {
     match (whole, part) {
         (Value::Object(whole), Value::Object(part)) => {

@@ -1,6 +1,6 @@
-//! The commands, flags, routes, resources and metrics of released versions.
+//! Tests that the commands, flags, routes, resources and metrics of released versions still exist.
 //!
-//! Invariant: a name counts only if the binary has it. The documents merely supply candidates.
+//! Invariant: a name counts only if the binary has it. The documentation only supplies candidates.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
@@ -60,7 +60,7 @@ impl PublicNames {
         self.0.iter().map(line).collect()
     }
 
-    /// Returns the names and attributes of such lines that are not among these.
+    /// Returns the names and attributes in `lines` that are missing from this set.
     fn missing(&self, lines: &[String]) -> Vec<String> {
         let mut missing = Vec::new();
         for line in lines {
@@ -105,7 +105,8 @@ impl PublicNames {
         {
             assert!(!accepts(binary, name, "--made-up").await, "the probe accepts any flag");
             let flags = self.add(format!("engram {name}"));
-            // The flags of v2 discovery were always rejected, unless they have their defaults.
+            // The flags of v2 discovery were always rejected, unless they have their default
+            // values.
             let is_rejected = |row: &str| row.contains("| refused") && !row.contains("--discovery");
             let rows = table.lines().filter(|row| !is_rejected(row));
             for (flag, _) in rows.filter_map(|row| row.strip_prefix("| `")?.split_once('`')) {
@@ -173,7 +174,8 @@ impl PublicNames {
     }
 }
 
-/// Whether a command knows a flag. A second, unknown flag keeps the command from starting.
+/// Returns whether a command accepts a flag. A second, unknown flag keeps the command from
+/// starting.
 async fn accepts(binary: &Path, name: &str, flag: &str) -> bool {
     let words = [name, &format!("{flag}=false"), "--end-of-probe"];
     let output = command(binary, &words).output().await.expect("it runs");
@@ -182,7 +184,7 @@ async fn accepts(binary: &Path, name: &str, flag: &str) -> bool {
     !is_unknown || error.contains("-end-of-probe")
 }
 
-/// Whether a gRPC method exists. The call has no request message, and so changes nothing.
+/// Returns whether a gRPC method exists. The call has no request message, and so changes nothing.
 async fn serves(channel: &Channel, method: &str) -> bool {
     let mut client = tonic::client::Grpc::new(channel.clone());
     client.ready().await.expect("connected");

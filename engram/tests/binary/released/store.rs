@@ -60,7 +60,7 @@ async fn log_in(member: &Process) -> String {
     response["token"].as_str().expect("a token").to_owned()
 }
 
-/// Sends a query, and removes from the response what depends on the member or on the time.
+/// Sends a query, and removes the response fields that depend on the member or on the time.
 async fn query(member: &Process, line: &str, token: &str) -> Value {
     let mut response = eventually(line, async || send(member, line, token).await).await;
     response["header"] = response["header"]["revision"].take();
@@ -96,9 +96,10 @@ async fn check(release: &Release, file: &str, members: &[Process]) {
     query(members.last().expect("a member"), r#"kv/put {"key":"bmV3"}"#, &token).await;
 }
 
-/// Starts a member whose data directory has its name.
+/// Starts a member whose data directory is named after it.
 ///
-/// The data holds the peer URLs. They name sockets in the folder, so that no fixed port is needed.
+/// The data holds the peer URLs. They name unix sockets in the folder, so that no fixed port is
+/// needed.
 async fn start(binary: &Path, folder: &Path, name: &str, more: &str) -> Process {
     let port = free_ports();
     let (client, peer) = (format!("http://127.0.0.1:{port}"), peer_url(name));
@@ -138,8 +139,8 @@ async fn restart_cluster(binary: &Path, folder: &Path) -> Vec<Process> {
     futures::future::join_all(MEMBERS.map(|name| start(binary, folder, name, ""))).await
 }
 
-/// A clean stop writes the state to disk. The rest of the history is only in the Raft log when the
-/// member is killed.
+/// Records the data of a single member. A clean stop writes the first part of the history to the
+/// state on disk; the rest is only in the Raft log when the member is killed.
 async fn record_member(release: &Release, binary: &Path) {
     let folder = temporary_folder();
     let flags = format!("--initial-cluster data={}", peer_url("data"));
@@ -160,7 +161,8 @@ async fn record_member(release: &Release, binary: &Path) {
     release.pack("snapshot.tgz", folder.path(), &["snapshot.db"]).await;
 }
 
-/// As for one member, and the third member misses the second part of the history.
+/// Records the data of a three-member cluster in the same way as for a single member. The third
+/// member misses the second part of the history.
 async fn record_cluster(release: &Release, binary: &Path) {
     let folder = temporary_folder();
     for member in grow_cluster(binary, folder.path(), "").await.iter_mut().rev() {

@@ -1,4 +1,5 @@
-//! Requests that grow with a count, each in a way that invites nested scans or repeated copies.
+//! Requests whose size grows with a count, each designed to expose quadratic scans or repeated
+//! copies.
 
 use serde_json::{Value, json};
 
@@ -38,9 +39,9 @@ pub(super) struct Shape {
     pub(super) name: &'static str,
     /// The smaller of the two counts that are compared.
     pub(super) count: usize,
-    /// The status codes that the last request may get.
+    /// The acceptable status codes for the last request.
     pub(super) codes: &'static [u16],
-    /// Returns the requests that prepare a stored object, then the one that is measured.
+    /// Returns the requests that prepare a stored object, followed by the request that is measured.
     pub(super) requests: Box<dyn Fn(usize) -> Vec<Request>>,
 }
 
@@ -69,7 +70,7 @@ pub(super) fn pod(mut container: Value, mut spec: Value) -> Value {
     json!({"metadata": {"name": "p"}, "spec": spec})
 }
 
-/// Returns a dry run of a creation.
+/// Returns a dry-run create request.
 pub(super) fn create(path: &str, object: &Value) -> Request {
     Request::new("POST", &format!("{path}?dryRun=All"), JSON, object.to_string())
 }

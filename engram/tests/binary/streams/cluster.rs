@@ -1,4 +1,4 @@
-//! An API server whose one node is a mock, and a plain HTTP client of it.
+//! An API server whose only node is a mock, and a plain HTTP client for it.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -28,7 +28,7 @@ pub(super) const MIB: usize = 1 << 20;
 
 type HeaderList<'a> = &'a [(&'static str, &'a str)];
 
-/// It has the node `n` with the pod `p`, and the users `admin` and `joe`.
+/// A test cluster with the node `n`, the pod `p`, and the users `admin` and `joe`.
 pub(super) struct MockCluster {
     pub(super) api: ApiServer,
     pub(super) kubelet: Arc<MockServer>,
@@ -38,7 +38,8 @@ pub(super) struct MockCluster {
 }
 
 impl MockCluster {
-    /// The kubelet listens on the one of `hosts`, and wants a client certificate.
+    /// Starts the cluster. The mock kubelet listens on the single address in `hosts`, and requires
+    /// a client certificate.
     pub(super) async fn start(hosts: &'static [&'static str; 1]) -> Self {
         let (folder, port) = (tempfile::tempdir().expect("a folder"), free_ports());
         let (store, _) =
@@ -107,7 +108,7 @@ impl MockCluster {
         assert!(answer.starts_with("20"), "{path}: {answer}");
     }
 
-    /// A request on a connection of its own, by `admin` unless the headers name another.
+    /// Sends a request on a new connection, as `admin` unless the headers name another user.
     pub(super) async fn send(
         &self,
         method: &str,
@@ -136,7 +137,7 @@ impl MockCluster {
         self.send("GET", path, headers, repeated("", 0)).await
     }
 
-    /// Asks until the code and the text of the answer have this in them.
+    /// Repeats a GET request until the response's status code and text contain `wanted`.
     pub(super) async fn answers(&self, path: &str, headers: HeaderList<'_>, wanted: &str) {
         let deadline = Instant::now() + PATIENCE;
         let mut pulse = tokio::time::interval(Duration::from_millis(50));
@@ -173,7 +174,7 @@ impl MockCluster {
             .await
     }
 
-    /// The most memory that the API server has had so far, in bytes.
+    /// Returns the API server's peak memory use so far, in bytes.
     pub(super) fn memory_peak(&self) -> usize {
         let pid = self.api.process.child.id().expect("it runs");
         let status = std::fs::read_to_string(format!("/proc/{pid}/status")).expect("Linux");
@@ -194,7 +195,7 @@ fn tls(ca: &Ca, hosts: &'static [&'static str]) -> (ClientConfig, ServerConfig) 
     (client, server.with_single_cert(chain, key).expect("a pair"))
 }
 
-/// The code, then the message of a refusal or else the body.
+/// Formats a response as its status code, followed by the error message or else the body.
 pub(super) async fn shown(answer: Response<Incoming>) -> String {
     let code = answer.status().as_u16();
     let body = answer.collect().await.expect("a whole body").to_bytes();
@@ -202,7 +203,7 @@ pub(super) async fn shown(answer: Response<Incoming>) -> String {
     format!("{code} {}", status["message"].as_str().unwrap_or(&String::from_utf8_lossy(&body)))
 }
 
-/// Looks every 200 ms until something holds.
+/// Polls every 200 ms until a condition holds.
 pub(super) async fn until(claim: &str, mut holds: impl FnMut() -> bool) {
     let deadline = Instant::now() + PATIENCE;
     let mut pulse = tokio::time::interval(Duration::from_millis(200));

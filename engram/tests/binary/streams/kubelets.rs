@@ -1,4 +1,5 @@
-//! What a kubelet is asked, who may ask, and what long streams cost.
+//! Tests the requests that the API server sends to a kubelet, their authorization, and the cost of
+//! long streams.
 
 use std::sync::atomic::Ordering::SeqCst;
 

@@ -1,5 +1,5 @@
-//! A server in place of a kubelet, a pod or an extension server. It answers with what it was
-//! asked, unless the last part of the path says otherwise.
+//! A mock for a kubelet, a pod or an extension server. It echoes the request, unless the last
+//! segment of the path selects another behavior.
 
 use std::io::{self, Write as _};
 use std::sync::Arc;
@@ -23,7 +23,7 @@ static CHUNK: [u8; 1 << 16] = [b'x'; 1 << 16];
 
 pub(super) type TestBody = StreamBody<BoxStream<'static, io::Result<Frame<Bytes>>>>;
 
-/// A body of so many times the same bytes.
+/// Returns a body that repeats the same bytes `times` times.
 pub(super) fn repeated(bytes: impl Into<Bytes>, times: usize) -> TestBody {
     StreamBody::new(stream::repeat(bytes.into()).take(times).map(Frame::data).map(Ok).boxed())
 }
@@ -32,7 +32,7 @@ pub(super) fn repeated(bytes: impl Into<Bytes>, times: usize) -> TestBody {
 pub(super) struct MockServer {
     pub(super) port: u16,
     pub(super) connections: AtomicUsize,
-    /// The bytes of endless answers so far.
+    /// The number of bytes sent so far in endless responses.
     pub(super) sent: Arc<AtomicUsize>,
 }
 
@@ -62,7 +62,7 @@ impl MockServer {
         mock
     }
 
-    /// The answers and upgraded connections that have not ended.
+    /// Returns the number of responses and upgraded connections that are still open.
     pub(super) fn open(&self) -> usize {
         Arc::strong_count(&self.sent) - 1
     }

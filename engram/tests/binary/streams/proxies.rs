@@ -1,5 +1,5 @@
-//! Proxies to pods, services and nodes. They refuse loopback addresses, so the test runs in a
-//! network namespace of its own, where all of 192.0.2.0/24 leads to its mocks.
+//! Tests proxies to pods, services and nodes. The proxies reject loopback addresses, so the tests
+//! run in their own network namespace, where all of 192.0.2.0/24 leads to the mocks.
 
 use std::process::Command;
 use std::sync::atomic::Ordering::SeqCst;
@@ -12,7 +12,7 @@ use super::mock::{MockServer, repeated};
 const INSIDE: &str = "ENGRAM_TEST_HAS_OWN_NETWORK";
 const DEFAULT: &str = "/api/v1/namespaces/default";
 
-/// Runs the test of this name again in a new network namespace, and `body` in that process.
+/// Re-runs the named test in a new network namespace, and runs `body` in that process.
 async fn run_in_own_network(test: &str, body: impl Future<Output = ()>) {
     if std::env::var_os(INSIDE).is_some() {
         return body.await;
@@ -27,7 +27,7 @@ async fn run_in_own_network(test: &str, body: impl Future<Output = ()>) {
     assert!(output.contains("ok. 1 passed"), "{}", output.replace("test result", "inside"));
 }
 
-/// A pod at an address, and a service of the same name with one endpoint.
+/// Creates a pod with an IP address, and a service of the same name with one endpoint.
 async fn add_pod(cluster: &MockCluster, name: &str, node: &str, ip: &str, endpoint: &str) {
     let container = json!({"name": "c", "image": "i", "ports": [{"containerPort": 8080}]});
     cluster

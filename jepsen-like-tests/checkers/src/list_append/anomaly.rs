@@ -56,9 +56,9 @@ impl AnomalyKind {
 /// An anomaly with its counterexample.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Anomaly {
-    /// Its kind.
+    /// The kind of anomaly.
     pub kind: AnomalyKind,
-    /// The explanation, and the transactions that it calls T1, T2 and so on.
+    /// The explanation, and the transactions that it refers to as T1, T2 and so on.
     pub finding: Finding,
 }
 

@@ -1,10 +1,10 @@
-//! The graph of which committed transaction must precede which, and its cycles.
+//! The dependency graph between committed transactions, and the search for cycles in it.
 //!
 //! The first nodes are the transactions of the history. The others are junctions: where each of m
 //! transactions precedes each of n others, a junction needs m + n edges instead of m × n.
 //!
-//! Invariants: every serial order that explains the history follows every edge; the number of edges
-//! is linear in the size of the history.
+//! Invariants: every serial order that explains the history respects every edge. The number of
+//! edges is linear in the size of the history.
 //!
 //! Must not know: how the order of a key's elements was recovered.
 
@@ -13,23 +13,24 @@ use std::collections::{BTreeMap, HashMap, HashSet, VecDeque};
 use super::versions::ListVersions;
 use super::{ANOMALIES_MAX, Anomaly, AnomalyKind, ListOutcome, ListTransaction};
 
-/// From how many transactions of a cycle a shorter cycle is searched.
+/// The maximum number of a cycle's transactions from which the search for a shorter cycle starts.
 const SEARCHES_MAX: usize = 16;
 
-/// Why one transaction precedes another.
+/// The reason why one transaction must precede another.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Precedence<'a> {
-    /// The first appended `earlier` to the key, and the second appended `later`.
+    /// The first transaction appended `earlier` to the key, and the second appended `later`.
     WriteWrite { key: &'a str, earlier: u64, later: u64 },
-    /// The second read the element that the first appended.
+    /// The second transaction read the element that the first appended.
     WriteRead { key: &'a str, element: u64 },
-    /// The first read the key without the element that the second appended.
+    /// The first transaction read the key without the element that the second appended.
     ReadWrite { key: &'a str, element: u64 },
-    /// The first committed before the second was sent.
+    /// The first transaction committed before the second was sent.
     RealTime,
 }
 
-/// An edge's target. An edge into a junction has no reason; the edge that leaves it has one.
+/// The target and reason of an edge. An edge into a junction has no reason; the edge that leaves
+/// the junction has one.
 type DependencyEdge<'a> = (usize, Option<Precedence<'a>>);
 
 /// Each transaction of a cycle, with the reason why it precedes the next.
@@ -116,10 +117,11 @@ impl<'a> DependencyGraph<'a> {
         self.add_unread_appends(key, &last_readers, &appends);
     }
 
-    /// Makes each of the readers precede each of the appenders, except itself.
+    /// Adds edges so that each reader precedes each appender other than itself.
     fn add_unread_appends(&mut self, key: &'a str, readers: &[usize], appends: &[(usize, u64)]) {
         let is_reader: HashSet<usize> = readers.iter().copied().collect();
-        // A transaction in both groups would reach itself through a junction, so it replaces that.
+        // A transaction that is both a reader and an appender would reach itself through a
+        // junction, so use that transaction in place of the junction.
         let middle = match appends.iter().find(|(appender, _)| is_reader.contains(appender)) {
             Some(&(both, element)) => {
                 for &reader in readers {
@@ -217,7 +219,7 @@ impl<'a> DependencyGraph<'a> {
                     continue;
                 }
                 reached.insert(target, (transaction, reason));
-                // A junction does not add to the length.
+                // A junction does not count towards the cycle's length.
                 match reason {
                     Some(_) => queue.push_back((target, target)),
                     None => queue.push_front((target, transaction)),

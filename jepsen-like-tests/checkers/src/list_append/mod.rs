@@ -27,25 +27,26 @@ pub use anomaly::{Anomaly, AnomalyKind};
 
 use crate::finding::Seconds;
 
-/// How many anomalies of one history are reported.
+/// The maximum number of anomalies reported for one history.
 const ANOMALIES_MAX: usize = 20;
-/// How many elements of a list are shown.
+/// The maximum number of elements of a list that are displayed.
 const SHOWN_ELEMENTS_MAX: usize = 6;
 
 /// One transaction of one client. All lists start out empty.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ListTransaction {
-    /// The client that sent it.
+    /// The client that sent the transaction.
     pub client: usize,
-    /// When it was sent.
+    /// The time at which the transaction was sent.
     pub invoked_ns: u64,
-    /// How it ended.
+    /// The outcome of the transaction.
     pub outcome: ListOutcome,
-    /// Its reads and appends, in order. The reads hold only if the transaction committed.
+    /// The transaction's reads and appends, in order. The read results are valid only if the
+    /// transaction committed.
     pub steps: Vec<ListStep>,
 }
 
-/// How a transaction ended.
+/// The outcome of a transaction.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum ListOutcome {
     /// The response arrived at this time, and reported a commit.
@@ -75,7 +76,8 @@ pub enum ListStep {
     },
 }
 
-/// Returns the anomalies of a history; none means that it is strictly serializable.
+/// Returns the anomalies of a history. An empty result means that the history is strictly
+/// serializable.
 #[must_use]
 pub fn check(history: &[ListTransaction]) -> Vec<Anomaly> {
     match versions::ListVersions::recover(history) {
@@ -128,7 +130,7 @@ impl fmt::Display for ListOutcome {
     }
 }
 
-/// Shows the last elements of a list.
+/// A wrapper that displays only the last elements of a list.
 struct ListTail<'a>(&'a [u64]);
 
 impl fmt::Display for ListTail<'_> {

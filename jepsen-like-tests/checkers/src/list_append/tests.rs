@@ -1,4 +1,5 @@
-//! A history for each anomaly, and seeded histories against a search of all serial orders.
+//! Tests the list-append checker with one history per anomaly, and compares it with a brute-force
+//! search of all serial orders on seeded histories.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -27,7 +28,8 @@ fn transaction(invoked_ns: u64, outcome: ListOutcome, steps: &str) -> ListTransa
     ListTransaction { client: 0, invoked_ns, outcome, steps: steps.split(' ').map(parse).collect() }
 }
 
-/// Returns a committed transaction that overlaps all others of this function in time.
+/// Returns a committed transaction that overlaps in time with all others that this function
+/// returns.
 fn concurrent(steps: &str) -> ListTransaction {
     transaction(0, Committed(100), steps)
 }
@@ -85,7 +87,7 @@ fn an_unknown_transaction_commits_late_or_never_but_as_a_whole() {
     assert_eq!(kinds(&[unknown(), read(20, "x=1 y=")]), [ReadSkew]);
     assert_eq!(kinds(&[unknown(), read(20, "x=1"), read(30, "x=")]), [RealTimeCycle]);
     assert_eq!(kinds(&[unknown(), read(0, "x=1")]), [RealTimeCycle]);
-    // Its read of z is stale, which matters only if it committed.
+    // The unknown transaction's read of z is stale, which matters only if it committed.
     assert_eq!(kinds(&[read(0, "z+1"), unknown()]), []);
     assert_eq!(kinds(&[read(0, "z+1"), unknown(), read(20, "x=1")]), [RealTimeCycle]);
 }
@@ -148,7 +150,8 @@ fn the_verdict_agrees_with_a_search_of_all_serial_orders() {
     assert_eq!(found.len(), 12, "only these kinds occurred: {found:?}");
 }
 
-/// Tries every order, with and without each transaction of unknown outcome.
+/// Returns whether a valid serial order exists, by trying every order with and without each
+/// transaction of unknown outcome.
 fn has_serial_order(history: &[ListTransaction]) -> bool {
     fn search(rest: &[&ListTransaction], lists: &ModelLists) -> bool {
         if rest.iter().all(|it| it.outcome == Unknown) {
@@ -177,7 +180,7 @@ fn has_serial_order(history: &[ListTransaction]) -> bool {
     search(&candidates, &ModelLists::new())
 }
 
-/// Generates histories from the state of a `SplitMix64` generator.
+/// A generator of random histories, which holds the state of a `SplitMix64` generator.
 struct HistoryGenerator(u64);
 
 impl HistoryGenerator {
@@ -224,7 +227,7 @@ impl HistoryGenerator {
         history
     }
 
-    /// Changes a time, an outcome or a step; the history may stay valid.
+    /// Randomly changes a time, an outcome or a step. The history may still be valid afterwards.
     fn damage(&mut self, history: &mut [ListTransaction]) {
         let (one, other) = (self.index(history.len()), self.index(history.len()));
         let foreign = history[other].appends().last().map_or(999, |(_, element)| element);

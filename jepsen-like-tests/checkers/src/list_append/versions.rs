@@ -23,7 +23,7 @@ struct ElementWriter {
     next: Option<u64>,
 }
 
-/// The longest list that was read of a key.
+/// The longest list that any read of a key returned.
 #[derive(Debug, Clone, Copy)]
 struct LongestRead<'a> {
     transaction: usize,
@@ -41,7 +41,8 @@ pub(super) struct ListVersions<'a> {
 }
 
 impl<'a> ListVersions<'a> {
-    /// *Errors*: the anomalies that single reads, or pairs of reads, show.
+    /// Recovers the order of appends from a history. *Errors*: the anomalies that single reads, or
+    /// pairs of reads, reveal.
     pub(super) fn recover(history: &'a [ListTransaction]) -> Result<Self, Vec<Anomaly>> {
         let writers = index_writers(history);
         let committed = find_committed(history, &writers);
@@ -132,7 +133,8 @@ impl<'a> ListVersions<'a> {
         Some(Anomaly::new(IncompatibleOrders, &text, &both, &[key]))
     }
 
-    /// Checks that a list is the complete work of other transactions, followed by `own`.
+    /// Checks that a list consists of the complete appends of other transactions, followed by
+    /// `own`.
     fn check_end(&self, index: usize, key: &'a str, list: &[u64], own: &[u64]) -> Option<Anomaly> {
         let reader = &self.history[index];
         let origin = |element: &u64| self.writers.get(&(key, *element));

@@ -1,6 +1,6 @@
-//! The server's locks and elections.
+//! Tests the server's lock and election services.
 //!
-//! Must not know: other keys than those under its prefix.
+//! Must not know: keys outside its own prefix.
 
 use std::time::Duration;
 
@@ -12,7 +12,7 @@ use tokio::task::JoinHandle;
 
 use crate::step_log::{Failure, PREFIX, StepLog, StepText, holds, refused, text};
 
-/// The steps about locks and elections.
+/// Runs the lock and election steps.
 pub(crate) async fn run(steps: &mut StepLog, client: &Client) {
     steps.step("lock", handed_on(client.clone())).await;
     steps.step("lock_of_a_lease_that_ends", freed(client.clone())).await;
@@ -29,7 +29,7 @@ async fn lease(client: &mut Client) -> Result<i64, Failure> {
     Ok(client.lease_grant(20, None).await?.id())
 }
 
-/// Waits for the lock in the background, until its key is there.
+/// Starts waiting for the lock in the background, and returns once the waiter's key exists.
 async fn waiting(
     client: &mut Client,
     lease: i64,
@@ -65,7 +65,7 @@ async fn handed_on(mut client: Client) -> StepText {
     Ok(format!("{} {early} {left}", again.key() == first.key()))
 }
 
-/// A waiter whose lease ends gets the error when its turn would have come.
+/// Tests that a waiter whose lease is revoked gets an error when it would have acquired the lock.
 async fn freed(mut client: Client) -> StepText {
     let (one, two, three) =
         (lease(&mut client).await?, lease(&mut client).await?, lease(&mut client).await?);
@@ -81,7 +81,7 @@ async fn freed(mut client: Client) -> StepText {
 
 async fn lock_refusals(mut client: Client) -> StepText {
     let unknown = Some(LockOptions::new().with_lease(99));
-    // Without a lease the server grants one.
+    // If the request has no lease, the server grants one.
     let own = client.lock(lock_name(), None).await?;
     client.unlock(own.key()).await?;
     Ok([refused(client.lock(lock_name(), unknown).await)?, refused(client.unlock("").await)?]

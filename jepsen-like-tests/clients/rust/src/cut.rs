@@ -1,6 +1,7 @@
-//! A way to the server that can be cut: every connection ends at once, and new ones are accepted.
+//! A TCP proxy to the server that can drop all its connections at once while still accepting new
+//! ones.
 //!
-//! Must not know: what goes over it.
+//! Must not know: the traffic that passes through it.
 
 use std::sync::{Arc, Mutex};
 
@@ -8,7 +9,7 @@ use tokio::io::copy_bidirectional;
 use tokio::net::{TcpListener, TcpStream};
 use tokio::task::JoinHandle;
 
-/// Connections that are passed on.
+/// A TCP proxy whose open connections can be cut.
 #[derive(Debug)]
 pub(crate) struct Cut {
     endpoint: String,
@@ -17,7 +18,7 @@ pub(crate) struct Cut {
 }
 
 impl Cut {
-    /// Passes on to `to`, `host:port`.
+    /// Starts a proxy that forwards to `to`, which is given as `host:port`.
     pub(crate) async fn new(to: &str) -> std::io::Result<Self> {
         let door = TcpListener::bind("127.0.0.1:0").await?;
         let endpoint = door.local_addr()?.to_string();
@@ -28,7 +29,7 @@ impl Cut {
                 let to = to.clone();
                 let one = tokio::spawn(async move {
                     if let Ok(mut server) = TcpStream::connect(to).await {
-                        // It ends with either side, or by the cut.
+                        // Forwarding ends when either side closes or the connection is cut.
                         let _ended = copy_bidirectional(&mut client, &mut server).await;
                     }
                 });
@@ -38,12 +39,12 @@ impl Cut {
         Ok(Self { endpoint, open, door })
     }
 
-    /// Where a client connects to.
+    /// Returns the address that clients connect to.
     pub(crate) fn endpoint(&self) -> &str {
         &self.endpoint
     }
 
-    /// Ends every connection.
+    /// Drops every open connection.
     pub(crate) fn cut(&self) {
         for one in self.open.lock().expect("nothing panics under it").drain(..) {
             one.abort();

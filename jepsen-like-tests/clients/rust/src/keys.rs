@@ -1,6 +1,7 @@
-//! Keys: puts, ranges, streamed ranges, transactions, a namespace, compaction, and what is refused.
+//! Tests key-value requests: puts, ranges, streamed ranges, transactions, a namespace, compaction
+//! and errors.
 //!
-//! Must not know: other keys than those under its prefix.
+//! Must not know: keys outside its own prefix.
 
 use etcd_client::{
     Client, CompactionOptions, Compare, CompareOp, DeleteOptions, GetOptions, KvClientPrefix,
@@ -9,7 +10,7 @@ use etcd_client::{
 
 use crate::step_log::{Failure, PREFIX, StepLog, StepText, holds, refused};
 
-/// The steps about keys.
+/// Runs the key-value steps.
 pub(crate) async fn run(steps: &mut StepLog, client: &Client) {
     steps.step("put_and_get", put_and_get(client.clone())).await;
     steps.step("ranges", ranges(client.clone())).await;
@@ -20,7 +21,7 @@ pub(crate) async fn run(steps: &mut StepLog, client: &Client) {
     steps.step("refusals", refusals(client.clone())).await;
 }
 
-/// Puts, and gives the revision.
+/// Puts a key and returns the new revision.
 pub(crate) async fn put(client: &mut Client, name: &str, value: &str) -> Result<i64, Failure> {
     let answer = client.put(format!("{PREFIX}{name}"), value, None).await?;
     Ok(answer.header().ok_or("no header")?.revision())

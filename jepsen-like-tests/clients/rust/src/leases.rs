@@ -1,6 +1,6 @@
-//! Leases: granted, looked at, kept, revoked, run out.
+//! Tests leases: grant, lookup, keep-alive, revocation and expiry.
 //!
-//! Must not know: other keys than those under its prefix.
+//! Must not know: keys outside its own prefix.
 
 use etcd_client::{
     Client, EventType, LeaseGrantOptions, LeaseTimeToLiveOptions, PutOptions, WatchOptions,
@@ -8,7 +8,7 @@ use etcd_client::{
 
 use crate::step_log::{Failure, PREFIX, StepLog, StepText, holds, refused, text};
 
-/// The steps about leases.
+/// Runs the lease steps.
 pub(crate) async fn run(steps: &mut StepLog, client: &Client) {
     steps.step("lease", granted(client.clone())).await;
     steps.step("lease_kept", kept(client.clone())).await;
@@ -16,7 +16,7 @@ pub(crate) async fn run(steps: &mut StepLog, client: &Client) {
     steps.step("lease_refusals", refusals(client.clone())).await;
 }
 
-/// A key with a lease of its own.
+/// Puts a key with a new lease and returns the lease ID.
 async fn put(client: &mut Client, name: &str, ttl_s: i64) -> Result<i64, Failure> {
     let id = client.lease_grant(ttl_s, None).await?.id();
     let options = PutOptions::new().with_lease(id);
@@ -37,7 +37,8 @@ async fn granted(mut client: Client) -> StepText {
     Ok(format!("{} {keys:?} {listed} {left} {after}", seen.granted_ttl()))
 }
 
-/// Kept alive; then a time of 0 says that it is gone.
+/// Keeps a lease alive, then revokes it and observes the TTL of 0 that means that the lease is
+/// gone.
 async fn kept(mut client: Client) -> StepText {
     let id = put(&mut client, "kept", 30).await?;
     let (mut keeper, mut beats) = client.lease_keep_alive(id).await?;

@@ -1,9 +1,10 @@
-//! The crate etcd-client, as its documentation uses it. Arguments: host, port.
+//! A test client that uses the etcd-client crate as its documentation does. Its arguments are the
+//! host and the port.
 //!
-//! Invariants: prints `ok NAME what` or `FAIL NAME why`, one line a step; a step that fails is
-//! printed and the next one runs.
+//! Invariants: it prints one line per step, either `ok NAME result` or `FAIL NAME reason`. After a
+//! failed step, the next one still runs.
 //!
-//! Must not know: which server answers.
+//! Must not know: which server it talks to.
 
 mod concurrency;
 mod cut;
@@ -41,7 +42,7 @@ async fn main() -> ExitCode {
     leases::run(&mut steps, &client).await;
     concurrency::run(&mut steps, &client).await;
     members::run(&mut steps, &client).await;
-    // Last: with authentication on, and off again.
+    // Run the user steps last, because they turn authentication on and then off again.
     users::run(&mut steps, &client, &endpoint).await;
     steps.end()
 }

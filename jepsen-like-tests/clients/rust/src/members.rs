@@ -1,4 +1,4 @@
-//! The cluster and its upkeep: members, status, hashes, alarms, the snapshot.
+//! Tests the cluster and maintenance APIs: members, status, hashes, alarms and snapshots.
 //!
 //! Must not know: how many members there were before.
 
@@ -7,7 +7,7 @@ use etcd_client::{AlarmAction, AlarmType, Client, MemberAddOptions};
 use crate::keys::put;
 use crate::step_log::{StepLog, StepText, holds, refused};
 
-/// The steps about the cluster.
+/// Runs the cluster and maintenance steps.
 pub(crate) async fn run(steps: &mut StepLog, client: &Client) {
     steps.step("status", status(client.clone())).await;
     steps.step("upkeep", upkeep(client.clone())).await;

@@ -1,8 +1,9 @@
-//! As much of `protoc` as the build script of etcd-client asks for: a descriptor set from files.
+//! A minimal replacement for `protoc` that does only what the build script of etcd-client needs: it
+//! compiles files to a descriptor set.
 //!
-//! Invariants: an argument that is not known ends it with an error, so that nothing is left out.
+//! Invariants: an unknown argument is an error, so that no option is silently ignored.
 //!
-//! Must not know: which files these are.
+//! Must not know: which files it compiles.
 
 use std::process::ExitCode;
 
@@ -20,7 +21,7 @@ fn compile(mut arguments: impl Iterator<Item = String>) -> Result<(), Box<dyn st
     let (mut files, mut includes, mut output) = (Vec::new(), Vec::new(), None);
     while let Some(argument) = arguments.next() {
         match argument.as_str() {
-            // Both are what is written here anyway.
+            // Ignore these flags, because imports and source info are always included.
             "--include_imports" | "--include_source_info" => {}
             "-o" => output = arguments.next(),
             "-I" => includes.extend(arguments.next()),

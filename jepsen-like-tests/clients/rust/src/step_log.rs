@@ -1,6 +1,6 @@
-//! Runs the steps and prints what each saw.
+//! Runs the test steps and prints the result of each.
 //!
-//! Invariants: a step ends within [`PATIENCE`]; its line has no line break.
+//! Invariants: a step ends within [`PATIENCE`], and its output is a single line.
 //!
 //! Must not know: what a step does.
 
@@ -10,13 +10,13 @@ use std::time::Duration;
 
 use etcd_client::Error;
 
-/// How long a step may take.
+/// The timeout of one step.
 const PATIENCE: Duration = Duration::from_secs(30);
 
-/// What the keys of this program begin with.
+/// The prefix of all keys that this program uses.
 pub(crate) const PREFIX: &str = "clients/rust/";
 
-/// Why a step failed, in words.
+/// The error message of a failed step.
 #[derive(Debug)]
 pub(crate) struct Failure(String);
 
@@ -26,17 +26,17 @@ impl<E: Display> From<E> for Failure {
     }
 }
 
-/// What a step saw: the text to compare.
+/// The result of a step: the text that is compared between servers.
 pub(crate) type StepText = Result<String, Failure>;
 
-/// The steps so far.
+/// A runner that prints each step's result and remembers whether any step failed.
 #[derive(Debug, Default)]
 pub(crate) struct StepLog {
     failed: bool,
 }
 
 impl StepLog {
-    /// Waits for a step and prints its line.
+    /// Runs a step and prints its result line.
     pub(crate) async fn step(&mut self, name: &str, step: impl Future<Output = StepText>) {
         let seen = match tokio::time::timeout(PATIENCE, step).await {
             Ok(seen) => seen,
@@ -51,13 +51,14 @@ impl StepLog {
         }
     }
 
-    /// How the program ends.
+    /// Returns the program's exit code, which is a failure if any step failed.
     pub(crate) fn end(&self) -> ExitCode {
         if self.failed { ExitCode::FAILURE } else { ExitCode::SUCCESS }
     }
 }
 
-/// The error that a call must end with: its code and text, or the crate's own words.
+/// Expects a call to fail, and returns its gRPC code and message, or the client crate's own error
+/// text.
 pub(crate) fn refused<T>(answer: Result<T, Error>) -> StepText {
     match answer {
         Ok(_) => Err("not refused".into()),
@@ -66,12 +67,12 @@ pub(crate) fn refused<T>(answer: Result<T, Error>) -> StepText {
     }
 }
 
-/// Fails the step unless it holds.
+/// Fails the step unless the condition is true.
 pub(crate) fn holds(condition: bool, what: &str) -> Result<(), Failure> {
     if condition { Ok(()) } else { Err(format!("it does not hold: {what}").into()) }
 }
 
-/// Bytes as text.
+/// Converts bytes to a string, replacing invalid UTF-8.
 pub(crate) fn text(bytes: &[u8]) -> String {
     String::from_utf8_lossy(bytes).into_owned()
 }

@@ -1,12 +1,13 @@
-//! Users and roles, logins, tokens that became invalid, and authentication off again.
+//! Tests authentication: users and roles, logins, invalidated tokens, and disabling authentication
+//! again.
 //!
-//! Must not know: other users than its own.
+//! Must not know: users other than its own.
 
 use etcd_client::{Client, ConnectOptions, Error, GetOptions, Permission};
 
 use crate::step_log::{PREFIX, StepLog, StepText, holds, refused, text};
 
-/// The steps about users.
+/// Runs the authentication steps.
 pub(crate) async fn run(steps: &mut StepLog, client: &Client, endpoint: &str) {
     steps.step("users", users(client.clone())).await;
     steps.step("auth_refusals", refusals(client.clone())).await;
@@ -101,8 +102,8 @@ async fn denied(endpoint: &str) -> StepText {
     .join(" | "))
 }
 
-/// The change of a password ends the user's tokens; a client that does not renew by itself gets an
-/// error.
+/// Tests that a password change invalidates the user's tokens, so a client without automatic token
+/// refresh gets an error.
 async fn invalid(endpoint: &str) -> StepText {
     let mut root = client_of(endpoint, "root", "secret").await?;
     let mut anna = client_of(endpoint, "anna", "word").await?;
@@ -125,7 +126,7 @@ async fn renewed(endpoint: &str) -> StepText {
     Ok(format!("{seen} | {}", refused(anna.put(key(), "refused", None).await)?))
 }
 
-/// A client takes the login of another user, or none.
+/// Tests that a client can switch to another user's credentials, or to none.
 async fn changed(endpoint: &str) -> StepText {
     let mut own = client_of(endpoint, "anna", "other word").await?;
     let before = refused(own.user_list().await)?;

@@ -1,6 +1,7 @@
-//! Watches: several on one stream, filters, the past, progress, what was compacted, and a cut.
+//! Tests watches: several on one stream, filters, past revisions, progress, compaction and a
+//! dropped connection.
 //!
-//! Must not know: other keys than those under its prefix.
+//! Must not know: keys outside its own prefix.
 
 use etcd_client::{
     Client, EventType, Txn, TxnOp, WatchFilterType, WatchOptions, WatchResponse, WatchStream,
@@ -10,7 +11,7 @@ use crate::cut::Cut;
 use crate::keys::put;
 use crate::step_log::{Failure, PREFIX, StepLog, StepText, holds, text};
 
-/// The steps about watches.
+/// Runs the watch steps.
 pub(crate) async fn run(steps: &mut StepLog, client: &Client, endpoint: &str) {
     steps.step("watch", watch(client.clone())).await;
     steps.step("watches_of_one_stream", of_one_stream(client.clone())).await;
@@ -24,7 +25,7 @@ async fn message(stream: &mut WatchStream) -> Result<WatchResponse, Failure> {
     Ok(stream.message().await?.ok_or("the stream ended")?)
 }
 
-/// The next events, as text.
+/// Reads at least `wanted` events and returns them as text.
 async fn events(stream: &mut WatchStream, wanted: usize) -> Result<Vec<String>, Failure> {
     let mut seen = Vec::new();
     while seen.len() < wanted {
@@ -52,7 +53,8 @@ async fn watch(mut client: Client) -> StepText {
     Ok(format!("{:?}", events(&mut stream, 4).await?))
 }
 
-/// The ids that a client chooses, one that is taken, and the end of one of them.
+/// Tests client-chosen watch IDs on one stream, including a duplicate ID and the cancellation of
+/// one watch.
 async fn of_one_stream(mut client: Client) -> StepText {
     let id = |id| Some(WatchOptions::new().with_watch_id(id));
     let mut stream = client.watch(format!("{PREFIX}one"), id(1)).await?;
@@ -108,7 +110,8 @@ async fn compacted(mut client: Client) -> StepText {
     Ok(seen.join(" | "))
 }
 
-/// The crate does not take a watch up again: its user does, from the revision after the last seen.
+/// Tests resuming a watch after a dropped connection. The crate does not resume it, so the caller
+/// does, from the revision after the last one seen.
 async fn after_a_cut(mut client: Client, endpoint: &str) -> StepText {
     let way = Cut::new(endpoint).await?;
     let mut far = Client::connect([way.endpoint()], None).await?;

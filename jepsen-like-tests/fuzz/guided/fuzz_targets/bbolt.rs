@@ -1,4 +1,4 @@
-//! The target `bbolt` under libFuzzer.
+//! The libFuzzer entry point for the fuzz target `bbolt`.
 #![no_main]
 
 libfuzzer_sys::fuzz_target!(|data: &[u8]| {

@@ -1,4 +1,4 @@
-//! The target `gateway` under libFuzzer.
+//! The libFuzzer entry point for the fuzz target `gateway`.
 #![no_main]
 
 libfuzzer_sys::fuzz_target!(|data: &[u8]| {

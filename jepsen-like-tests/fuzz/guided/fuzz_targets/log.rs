@@ -1,4 +1,4 @@
-//! The target `log` under libFuzzer.
+//! The libFuzzer entry point for the fuzz target `log`.
 #![no_main]
 
 libfuzzer_sys::fuzz_target!(|data: &[u8]| {

@@ -1,4 +1,4 @@
-//! The target `requests` under libFuzzer.
+//! The libFuzzer entry point for the fuzz target `requests`.
 #![no_main]
 
 libfuzzer_sys::fuzz_target!(|data: &[u8]| {

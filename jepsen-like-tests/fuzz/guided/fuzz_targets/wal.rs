@@ -1,4 +1,4 @@
-//! The target `wal` under libFuzzer.
+//! The libFuzzer entry point for the fuzz target `wal`.
 #![no_main]
 
 libfuzzer_sys::fuzz_target!(|data: &[u8]| {

@@ -1,16 +1,16 @@
-//! The calls to make, and their callers.
+//! The calls that the authentication comparison makes, and their callers.
 
 use proto::etcdserverpb as pb;
 
 pub(super) use crate::diff::who::{CallerKind, PASSWORD_MARK, USERS, password};
 
-/// One call.
+/// One API call in the authentication comparison.
 #[derive(Debug, Clone)]
 pub(super) enum AuthCall {
     AuthEnable,
     AuthDisable,
     AuthStatus,
-    /// A user and a password.
+    /// A login with a user name and a password.
     Authenticate(&'static str, String),
     UserAdd(pb::AuthUserAddRequest),
     UserGet(&'static str),
@@ -31,7 +31,7 @@ pub(super) enum AuthCall {
     Delete(pb::DeleteRangeRequest),
     Txn(pb::TxnRequest),
     Compact(i64),
-    /// The first answer of a new watch.
+    /// The creation of a watch. Only its first response is compared.
     Watch(pb::WatchCreateRequest),
     LeaseGrant(i64),
     LeaseRevoke(i64),

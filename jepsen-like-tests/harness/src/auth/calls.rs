@@ -1,7 +1,8 @@
-//! Makes the calls of one side and returns the answers as text; equal answers give equal text.
+//! Sends calls to one cluster and returns the responses as text, so that equal responses give equal
+//! text.
 //!
-//! Masked: the ids and the term in headers; tokens, of which only the form is kept; the
-//! server-specific parts of Status, MemberList and lease times.
+//! The following are masked: the IDs and the term in headers; tokens, of which only the format is
+//! kept; and the server-specific parts of Status, MemberList and lease times.
 
 use std::collections::BTreeMap;
 
@@ -22,11 +23,11 @@ use crate::diff::masked::form;
 use crate::diff::who::FORGED_TOKEN;
 use crate::process::{self, Member};
 
-/// One side: a connection to each member, and the tokens its users got.
+/// One side of the comparison: a connection to each member, and the tokens that its users received.
 pub(super) struct AuthPeer {
     channels: Vec<Channel>,
     tokens: BTreeMap<&'static str, String>,
-    /// Every token ever given.
+    /// Every token that the cluster has issued.
     given: Vec<String>,
 }
 
@@ -48,17 +49,18 @@ impl AuthPeer {
         Ok(AuthPeer { channels, tokens: BTreeMap::new(), given: Vec::new() })
     }
 
-    /// Every token that was given.
+    /// Returns every token that the cluster has issued.
     pub(super) fn tokens(&self) -> &[String] {
         &self.given
     }
 
-    /// Whether there are several members.
+    /// Returns whether there are several members.
     pub(super) fn is_cluster(&self) -> bool {
         self.channels.len() > 1
     }
 
-    /// Waits until a member has applied what was answered before: AuthStatus is linearizable.
+    /// Waits until a member has applied all previously acknowledged writes, by calling AuthStatus,
+    /// which is linearizable.
     pub(super) async fn catch_up(&self, member: usize) -> Result<()> {
         let mut client = AuthClient::new(self.channels[member].clone());
         client.auth_status(pb::AuthStatusRequest {}).await?;
@@ -80,7 +82,7 @@ impl AuthPeer {
         request
     }
 
-    /// The answer, as text.
+    /// Sends the step's call and returns the response as text.
     pub(super) async fn answer(&mut self, step: &AuthStep) -> Result<String> {
         let channel = self.channels[step.member].clone();
         Ok(match &step.ask {
@@ -305,7 +307,8 @@ impl AuthPeer {
     ) -> String {
         let union = Some(pb::watch_request::RequestUnion::CreateRequest(create.clone()));
         let request = pb::WatchRequest { request_union: union };
-        // Open until the first answer: etcd ends a stream that its client is done with.
+        // Keep the request stream open until the first response, because etcd ends a stream that
+        // the client has closed.
         let requests =
             tokio_stream::StreamExt::chain(tokio_stream::once(request), tokio_stream::pending());
         let stream = WatchClient::new(channel).watch(self.request(who, requests)).await;
@@ -323,7 +326,7 @@ async fn first_of<T>(
     }
 }
 
-/// Reports only whether a call was answered, because the content is server-specific.
+/// Reports only whether a call succeeded, because the content of the response is server-specific.
 fn summary<T>(answer: Result<Response<T>, Status>) -> String {
     match answer {
         Ok(_) => "answered".to_owned(),
@@ -331,7 +334,8 @@ fn summary<T>(answer: Result<Response<T>, Status>) -> String {
     }
 }
 
-/// Whether the caller was accepted to a call that fails anyhow.
+/// Reports only whether the caller passed authentication and authorization, for a call that fails
+/// in any case.
 fn kept_out<T>(answer: Result<Response<T>, Status>) -> String {
     let message = answer.err().map(|status| mask::error_text(&status)).unwrap_or_default();
     let refusals =

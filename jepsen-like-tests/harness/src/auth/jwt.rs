@@ -1,8 +1,7 @@
-//! JWTs of every method that etcd and Engram share: both servers have the same key, so that each
-//! takes the other's tokens, and both refuse the same ones.
+//! Compares JWT handling for every signing method that etcd and Engram share. Both servers have the
+//! same key, so each must accept the other's tokens, and both must reject the same invalid tokens.
 //!
-//! Keys are made again by OpenSSL for each run.
-//! Must not know: how a token is checked.
+//! OpenSSL generates new keys for each run. Must not know: how a token is verified.
 
 use std::path::{Path, PathBuf};
 use std::process::Command;
@@ -21,7 +20,8 @@ use super::ask::password;
 use crate::diff::mask::{header, text};
 use crate::process::{self, Member, Programs, ServerKind};
 
-/// The methods, and what OpenSSL makes their keys with; none is a secret.
+/// The signing methods, each with the OpenSSL arguments that generate its key. Methods without
+/// arguments use a shared secret.
 const METHODS: [(&str, &[&str]); 13] = [
     ("HS256", &[]),
     ("HS384", &[]),
@@ -39,15 +39,16 @@ const METHODS: [(&str, &[&str]); 13] = [
 ];
 const RSA: &[&str] = &["-algorithm", "RSA", "-pkeyopt", "rsa_keygen_bits:2048"];
 
-/// Those of a short run: each kind of key.
+/// The signing methods that a short run tests, which cover each type of key.
 const SHORT: [&str; 4] = ["RS256", "PS256", "ES256", "EdDSA"];
 
-/// What the secret methods share.
+/// The shared secret for the HMAC methods.
 const SECRET: &str = "a secret that both servers share";
 
-/// Compares method by method; the number of answers compared, and what differed.
+/// Compares the servers for each signing method. Returns the number of responses compared and the
+/// differences.
 ///
-/// *Errors*: only what keeps the comparison from being made.
+/// *Errors*: only problems that prevent the comparison from running.
 pub async fn run(programs: &Programs, folder: &Path, short: bool) -> Result<(u64, Vec<String>)> {
     let (mut compared, mut findings) = (0, Vec::new());
     for (method, key) in METHODS {
@@ -126,7 +127,7 @@ async fn start(
     Ok(member)
 }
 
-/// One server with authentication on, and a token of its own for root.
+/// A server with authentication enabled, and a root token that it issued.
 struct JwtSide {
     channel: Channel,
     token: String,
@@ -152,7 +153,7 @@ impl JwtSide {
         Ok(Self { channel, token })
     }
 
-    /// What a write and a question about users come to with this token.
+    /// Sends a put and a user list request with this token, and returns both responses as text.
     async fn answers(&self, token: &str) -> Result<String> {
         let put = pb::PutRequest { key: "a".into(), ..Default::default() };
         let put = KvClient::new(self.channel.clone()).put(with(token, put)?).await;
@@ -187,13 +188,14 @@ async fn compare([etcd, engram]: &[JwtSide; 2], key: &Key) -> Result<(u64, Vec<S
     Ok((compared, findings))
 }
 
-/// Header, claims and signature as they stand in a token.
+/// Splits a token into its encoded header, claims and signature.
 fn parts(token: &str) -> Result<[String; 3]> {
     let parts: Vec<String> = token.split('.').map(str::to_owned).collect();
     <[String; 3]>::try_from(parts).ok().context("a JWT has three parts")
 }
 
-/// The header, and the claims without the time.
+/// Describes a token's format: its header, its claims without the expiry time, and its signature's
+/// length.
 fn form([head, claims, signature]: &[String; 3]) -> Result<String> {
     let read = |part: &String| -> Result<serde_json::Value> {
         Ok(serde_json::from_slice(&BASE64.decode(part)?)?)
@@ -201,12 +203,12 @@ fn form([head, claims, signature]: &[String; 3]) -> Result<String> {
     let mut claims = read(claims)?;
     let end = claims.get_mut("exp").map(serde_json::Value::take);
     let has_end = end.is_some_and(|end| end.is_u64());
-    // One method's signatures are of one length.
+    // All signatures of one method have the same length.
     let length = BASE64.decode(signature)?.len();
     Ok(format!("{} {claims}, an end {has_end}, {length} bytes", read(head)?))
 }
 
-/// Tokens that both servers are shown, and whether they are good.
+/// Returns the tokens to present to both servers, each with whether it is valid.
 fn tokens(
     [head, claims, signature]: &[String; 3],
     ours: &[String; 3],
@@ -236,13 +238,14 @@ fn tokens(
     ])
 }
 
-/// The head itself where its method is the one of the forged token, else another text.
+/// Returns the header if its method is HS256, like that of the forged token, and otherwise an empty
+/// string.
 fn hmac_head(head: &str) -> Result<String> {
     let read: serde_json::Value = serde_json::from_slice(&BASE64.decode(head)?)?;
     Ok(if read["alg"] == "HS256" { head.to_owned() } else { String::new() })
 }
 
-/// RFC 2104.
+/// Computes HMAC-SHA256 as defined in RFC 2104.
 fn hmac_sha256(secret: &[u8], text: &[u8]) -> Vec<u8> {
     let mut block = [0_u8; 64];
     match secret.len() {
@@ -260,7 +263,7 @@ mod tests {
 
     #[test]
     fn the_forged_signature_is_an_hmac() {
-        // RFC 4231, test case 2.
+        // The expected value is from RFC 4231, test case 2.
         let digest = hmac_sha256(b"Jefe", b"what do ya want for nothing?");
         assert_eq!(digest[..4], [0x5b, 0xdc, 0xc1, 0x46]);
     }

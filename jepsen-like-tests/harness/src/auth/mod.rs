@@ -1,12 +1,12 @@
-//! The differential runner with authentication on: one conversation, scripted at first and then
-//! random, held by several users with the real etcd and with Engram.
+//! The differential test with authentication enabled. Several users send the same sequence of
+//! calls, first scripted and then random, to etcd and to Engram.
 //!
-//! Every answer is compared with its error code and text, HashKV at the end, too. Afterwards the
-//! log and the files of Engram are searched for passwords and tokens.
+//! Every response is compared, including error codes and messages, and so is HashKV at the end.
+//! Afterwards, Engram's log and files are searched for passwords and tokens.
 //!
-//! Invariants: both servers get the same calls by the same users in the same order; with several
-//! members each call goes to the same one of both, after that member has caught up.
-//! Must not know: what the right answer is.
+//! Invariants: both servers get the same calls from the same users in the same order. With several
+//! members, each call goes to the corresponding member of both clusters, after that member has
+//! caught up. Must not know: what the correct response is.
 
 mod ask;
 mod calls;
@@ -26,30 +26,30 @@ use ask::{AuthCall, AuthStep, CallerKind};
 use calls::AuthPeer;
 use random::StepGenerator;
 
-/// Which tokens a conversation is held with.
+/// The type of auth token that a run uses.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Tokens {
-    /// `--auth-token simple`
+    /// Simple tokens: `--auth-token simple`.
     Simple,
-    /// `--auth-token jwt,sign-method=HS256,…`
+    /// JSON Web Tokens: `--auth-token jwt,sign-method=HS256,…`.
     Jwt,
 }
 
-/// How a conversation went.
+/// The result of one run of the authentication comparison.
 #[derive(Debug, Default)]
 pub struct AuthOutcome {
-    /// Calls compared.
+    /// The number of calls that were compared.
     pub calls: u64,
-    /// What differed, or was found where it must not be; a difference ends the conversation.
+    /// The differences and leaked secrets that were found. The first difference ends the run.
     pub findings: Vec<String>,
 }
 
-/// The secret of the conversations with JWTs.
+/// The signing secret for runs with JWTs.
 const JWT_SECRET: &str = "a secret that both servers share";
 
-/// Holds one conversation with fresh clusters of `members` each.
+/// Runs one comparison on fresh clusters of `members` members each.
 ///
-/// *Errors*: only what keeps the runner from working.
+/// *Errors*: only problems that prevent the runner from working.
 pub async fn run(
     programs: &Programs,
     folder: &Path,
@@ -100,7 +100,7 @@ async fn start(
     let mut flags = flags.to_vec();
     flags.push(match kind {
         ServerKind::Etcd => "--unsafe-no-fsync",
-        // What is searched for secrets afterwards.
+        // Enable debug logging, because the log is searched for secrets afterwards.
         ServerKind::Engram => "--log-level=debug",
     });
     let mut cluster = process::cluster(programs, kind, folder, members, &flags)?;
@@ -113,7 +113,7 @@ async fn start(
     Ok(cluster)
 }
 
-/// One call to both; what they do not agree on.
+/// Sends one call to both clusters and returns a description of the difference, if any.
 async fn compare(
     peers: &mut [AuthPeer; 2],
     step: &AuthStep,
@@ -122,7 +122,8 @@ async fn compare(
     let [etcd, engram] = peers;
     let at = || format!("call {number}: {step:?}");
     if etcd.is_cluster() {
-        // What a member answers from its own state alone would otherwise depend on time.
+        // Let the members catch up, because responses served from local state would otherwise
+        // depend on timing.
         etcd.catch_up(step.member).await.with_context(at)?;
         engram.catch_up(step.member).await.with_context(at)?;
     }

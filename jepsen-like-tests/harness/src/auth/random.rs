@@ -1,4 +1,5 @@
-//! The random part: users come and go, gain and lose permissions, and use what they have or had.
+//! The random part of the authentication comparison. Users are added and deleted, gain and lose
+//! permissions, and make requests with their current or former permissions.
 
 use proto::etcdserverpb as pb;
 use proto::etcdserverpb::request_op::Request as Op;
@@ -11,14 +12,16 @@ use super::{AuthCall, AuthStep, CallerKind};
 
 const ROLES: [&str; 4] = ["root", "r1", "r2", "r3"];
 const KEYS: [&str; 6] = ["a", "b", "c", "d", "e", "f"];
-/// Distinct keys, so that no two permissions of a role are in an order that etcd leaves open.
+/// The key ranges to grant. Their start keys are distinct, because etcd does not define the order
+/// of a role's permissions with the same key.
 const GRANTS: [(&str, &str); 5] = [("a", ""), ("b", "d"), ("c", ""), ("d", "f"), ("e", "\0")];
 
-/// Draws the steps of one conversation.
+/// A generator for the random steps of one run.
 pub(super) struct StepGenerator {
     source: ChaCha8Rng,
     members: usize,
-    /// Root logs in again this often, so that the conversation does not run dry.
+    /// The number of steps since root last logged in. Root logs in again regularly, so that the run
+    /// does not degrade into authentication errors.
     since_login: u32,
 }
 
@@ -27,7 +30,7 @@ impl StepGenerator {
         StepGenerator { source, members, since_login: 0 }
     }
 
-    /// The next step.
+    /// Generates the next step.
     pub(super) fn step(&mut self) -> AuthStep {
         let member = self.below(self.members);
         self.since_login += 1;
@@ -99,7 +102,8 @@ impl StepGenerator {
         }
     }
 
-    /// Root keeps its password, or the conversation would end here.
+    /// Builds a password change that sets the same password again, because root would otherwise be
+    /// locked out for the rest of the run.
     fn change(&mut self, user: &'static str) -> AuthCall {
         AuthCall::UserChangePassword(pb::AuthUserChangePasswordRequest {
             name: user.to_owned(),

@@ -1,4 +1,5 @@
-//! The scripted part: every corner that is known, in an order that builds on itself.
+//! The scripted part of the authentication comparison. It covers every known corner case, and each
+//! step builds on the earlier ones.
 
 use proto::authpb::permission::Type;
 use proto::authpb::{Permission, UserAddOptions};
@@ -13,7 +14,7 @@ use CallerKind::{Forged, Nobody, User};
 const ROOT: CallerKind = User("root");
 const ANN: CallerKind = User("ann");
 
-/// The scripted steps; members take turns.
+/// Returns the scripted steps, distributed round-robin over the members.
 pub(super) fn steps(members: usize) -> Vec<AuthStep> {
     let parts = [
         while_off(),
@@ -30,7 +31,7 @@ pub(super) fn steps(members: usize) -> Vec<AuthStep> {
     all.map(|(number, (who, ask))| AuthStep { who, member: number % members, ask }).collect()
 }
 
-/// What every conversation ends with.
+/// Returns the steps with which every run ends.
 pub(super) fn last() -> Vec<AuthStep> {
     let asks = [
         AuthCall::Authenticate("root", password("root")),
@@ -55,7 +56,8 @@ pub(super) fn add(name: &str) -> AuthCall {
 pub(super) fn add_without_password(name: &str) -> AuthCall {
     AuthCall::UserAdd(pb::AuthUserAddRequest {
         name: name.to_owned(),
-        // Compat: etcd takes no notice of a password here; it must not be kept either.
+        // Compat: etcd ignores the password of a user with `no_password`, so Engram must not store
+        // it either.
         password: password(name),
         options: Some(UserAddOptions { no_password: true }),
         ..Default::default()
@@ -145,7 +147,7 @@ fn while_off() -> Script {
         AuthCall::AuthStatus,
     ];
     let mut script: Script = asks.into_iter().map(|ask| (Nobody, ask)).collect();
-    // Tokens are not looked at yet.
+    // Tokens are not checked while authentication is disabled.
     script.extend([(Forged, AuthCall::Put(put("before"))), (Forged, AuthCall::UserList)]);
     script
 }
@@ -228,7 +230,7 @@ fn users_and_roles() -> Script {
     script
 }
 
-/// Ranges inside, across and outside of what is granted.
+/// Key ranges that lie inside, across and outside the granted ranges.
 const SPANS: [(&str, &str); 19] = [
     ("a", ""),
     ("a", "b"),
@@ -302,7 +304,8 @@ fn permissions() -> Script {
     script
 }
 
-/// Each operation alone, nested, and in the branch that is not taken.
+/// Returns transactions with each operation on its own, nested, and in the branch that is not
+/// taken.
 fn trees() -> Script {
     let mut script = Script::new();
     let operations = || {

@@ -1,4 +1,4 @@
-//! Looks for passwords and tokens where they must not be: in all that a server wrote.
+//! Searches everything that a server wrote for leaked passwords and tokens.
 
 use std::path::Path;
 
@@ -6,10 +6,11 @@ use anyhow::Result;
 
 use super::ask::PASSWORD_MARK;
 
-/// Searches every file under a folder, logs and data alike; what was found, without the secret.
+/// Searches all logs and data files under a folder, and returns the findings without quoting the
+/// secrets.
 ///
-/// Tokens are looked for in logs only: the entry that gives a simple token holds its letters, as
-/// etcd's does.
+/// Tokens are searched for only in logs, because the Raft entry that issues a simple token contains
+/// the token's prefix, as in etcd.
 pub(super) fn found(top: &Path, tokens: &[String]) -> Result<Vec<String>> {
     let mut findings = Vec::new();
     let mut folders = vec![top.to_owned()];
@@ -40,7 +41,7 @@ pub(super) fn found(top: &Path, tokens: &[String]) -> Result<Vec<String>> {
     Ok(findings)
 }
 
-/// Whether the content holds the secret; most bytes are looked at once.
+/// Returns whether the content contains the secret. Most bytes are examined only once.
 fn holds(content: &[u8], secret: &str) -> bool {
     let Some(&first) = secret.as_bytes().first() else { return false };
     let mut rest = content;

@@ -1,8 +1,8 @@
-//! Impossible requests about users, members, compaction, hashes, snapshots, leadership, locks and
-//! elections, with the exact answer of both servers.
+//! Sends invalid requests about users, members, compaction, hashes, snapshots, leadership, locks
+//! and elections, and checks the exact response of both servers.
 //!
-//! Invariants: the cases build on one another, on two fresh members; what is refused leaves pairs,
-//! leases, members, users and roles as they were.
+//! Invariants: the cases build on one another and run on two fresh members. A rejected request
+//! leaves keys, leases, members, users and roles unchanged.
 //!
 //! Must not know: how a server decides.
 
@@ -23,7 +23,7 @@ use tonic::transport::Channel;
 use super::BadInputOutcome;
 use crate::process::dial;
 
-/// One request.
+/// An administrative request to send to both servers.
 #[derive(Debug, Clone, Copy)]
 enum AdminRequest {
     Enable,
@@ -31,9 +31,9 @@ enum AdminRequest {
     DeleteUser(&'static str),
     AddRole(&'static str),
     DeleteRole(&'static str),
-    /// A role, and the range it may read.
+    /// Grants a role read permission on a key range.
     Grant(&'static str, &'static str, &'static str),
-    /// A user, and a role.
+    /// Grants a role to a user.
     GrantRole(&'static str, &'static str),
     AddMember(&'static str, bool),
     AddOwnUrl,
@@ -42,7 +42,7 @@ enum AdminRequest {
     Update(MemberChoice, &'static str),
     UpdateToOwnUrl(MemberChoice),
     MoveLeader(MemberChoice),
-    /// At this far from the newest revision.
+    /// Compacts at this offset from the latest revision.
     Compact(i64),
     CompactAt(i64),
     HashKvAt(i64),
@@ -57,7 +57,7 @@ enum AdminRequest {
     Leader(&'static str),
 }
 
-/// Which member a request names.
+/// The member that a request refers to.
 #[derive(Debug, Clone, Copy)]
 enum MemberChoice {
     Own,
@@ -65,12 +65,12 @@ enum MemberChoice {
     Nobody,
 }
 
-/// A member that was never there.
+/// The ID of a member that has never existed.
 const NOBODY: u64 = 0x1234;
 /// No server listens at this URL.
 const LEARNER_URL: &str = "http://127.0.0.1:1";
 
-/// Row, name, request, the answer of both.
+/// A test case: its row number, its name, the request, and the response expected from both servers.
 type AdminCase = (u8, &'static str, AdminRequest, &'static str);
 
 const OK: &str = "ok";
@@ -255,7 +255,7 @@ const CASES: &[AdminCase] = &[
     (34, "the leader of nothing", AdminRequest::Leader("nobody"), "Unknown: election: no leader"),
 ];
 
-/// One server, as these requests meet it.
+/// The clients and state for sending the requests to one server.
 struct AdminSide {
     name: &'static str,
     auth: AuthClient<Channel>,
@@ -270,7 +270,7 @@ struct AdminSide {
     leader: Option<v3electionpb::LeaderKey>,
 }
 
-/// Asks both servers for all of it.
+/// Runs all cases against both servers.
 pub(super) async fn run(etcd: &str, engram: &str, outcome: &mut BadInputOutcome) -> Result<()> {
     let mut sides =
         [AdminSide::open("etcd", etcd).await?, AdminSide::open("engram", engram).await?];
@@ -329,7 +329,7 @@ impl AdminSide {
         })
     }
 
-    /// Pairs, leases, members, users and roles, as text.
+    /// Returns a text summary of the server's keys, leases, members, users and roles.
     async fn state(&mut self) -> Result<String> {
         let hash = self.maintenance.hash_kv(pb::HashKvRequest::default()).await?.into_inner();
         let leases = self.lease.lease_leases(pb::LeaseLeasesRequest {}).await?.into_inner();
@@ -530,7 +530,8 @@ impl AdminSide {
         }
     }
 
-    /// Begins snapshots and goes away, more often than may be made at a time; then one is whole.
+    /// Starts and abandons more snapshots than may run concurrently, then checks that a further
+    /// snapshot completes.
     async fn cancelled_snapshots(&mut self) -> Result<()> {
         for _ in 0..20 {
             let mut pieces = self.maintenance.snapshot(pb::SnapshotRequest {}).await?.into_inner();

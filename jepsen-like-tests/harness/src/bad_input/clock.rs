@@ -1,11 +1,11 @@
-//! Members whose wall clock stands at the beginning of Unix time, or passes the end of 32
-//! bits of seconds, or of 64 bits of nanoseconds.
+//! Tests members whose wall clock is at the start of Unix time, or passes the limit of 32-bit
+//! seconds or of 64-bit nanoseconds.
 //!
-//! The clock is one process's own: a few lines of C that are preloaded, built with the compiler
-//! that built the server's own C.
+//! Only that one process gets the shifted clock, through a small preloaded C library that is built
+//! with the same compiler as the server's own C code.
 //!
-//! Invariants: the member serves, a lease ends in its time and not before, and what was written is
-//! there after a restart with the true clock.
+//! Invariants: the member serves requests, a lease expires on time and not earlier, and written
+//! data is still there after a restart with the correct clock.
 //!
 //! Must not know: where a server reads the time.
 
@@ -22,8 +22,8 @@ use super::{BadInputOutcome, guard};
 use crate::http_client::ask;
 use crate::process::{Member, POLL, Programs, ServerKind, cluster, dial};
 
-/// Name, and the second of Unix time at which a member starts: the last two are passed while it
-/// runs.
+/// The name of each case and the Unix time at which its member starts. In the last two cases, the
+/// clock passes the limit while the member runs.
 const CLOCKS: &[(&str, u64)] = &[
     ("a clock at 1970", 10),
     ("a clock at 2038", (1 << 31) - 4),
@@ -31,11 +31,11 @@ const CLOCKS: &[(&str, u64)] = &[
 ];
 
 const LEASE_SECONDS: i64 = 3;
-/// After its time a lease is gone within this: the scan's interval, an election at the start, and a
-/// loaded machine.
+/// The timeout for a lease to disappear. It allows for the expiry scan interval, an initial
+/// election and a loaded machine.
 const GONE_WITHIN: Duration = Duration::from_secs(20);
 
-/// All clocks at once: most of it is waiting.
+/// Runs all clock cases concurrently, because most of their time is spent waiting.
 pub(super) async fn run(
     programs: &Programs,
     folder: &Path,
@@ -79,7 +79,7 @@ async fn lives(programs: &Programs, folder: &Path, second: u64) -> Result<()> {
     sound.kill()
 }
 
-/// Pairs, a lease that ends, a snapshot, the pages.
+/// Exercises the member with puts, an expiring lease, a snapshot and the HTTP endpoints.
 async fn uses(member: &Member) -> Result<()> {
     let channel = dial(member.client_url()).await?;
     let (mut kv, mut lease) = (KvClient::new(channel.clone()), LeaseClient::new(channel.clone()));

@@ -1,7 +1,8 @@
 //! Starts a member whose files are damaged, lost, or restored from an older copy.
 //!
-//! Invariants: a member on damaged files ends with one clear line and leaves them as they are, or
-//! it serves what it served before, every pair of it; there is no third way, and no panic.
+//! Invariants: a member with damaged files either exits with one clear error line and leaves the
+//! files unchanged, or serves exactly the keys that it served before. There is no other outcome,
+//! and no panic.
 //!
 //! Must not know: what a file's bytes mean.
 
@@ -18,40 +19,40 @@ use services::etcdserverpb::maintenance_client::MaintenanceClient;
 use super::{BadInputOutcome, BadInputPlan, fresh};
 use crate::process::{Member, POLL, Programs, ServerKind, dial};
 
-/// Bits turned in each kind of file, for each unit of the plan's scale.
+/// The number of bits flipped in each kind of file, per unit of the plan's scale.
 const FLIPS: usize = 3;
 /// A member that has served no client for this long is assumed never to serve.
 const SILENT_FOR: Duration = Duration::from_secs(4);
 const DECIDED_WITHIN: Duration = Duration::from_secs(30);
 
-/// What a member answered when it was whole.
+/// The hash and key-value pairs that a member returned while its files were intact.
 #[derive(Debug, Clone, PartialEq, Eq)]
 struct IntactAnswers {
     hash: u32,
     pairs: Vec<(Vec<u8>, i64)>,
 }
 
-/// What a start on damaged files may come to.
+/// The acceptable outcomes of starting a member on damaged files.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Must {
     Refuse,
     RefuseOrServeAll,
-    /// It may also wait for peers that never come.
+    /// The member must not serve. It may exit, or wait for peers that never come.
     NotServe,
 }
 
-/// How a start on damaged files went.
+/// The outcome of starting a member on damaged files.
 #[derive(Debug)]
 enum DamageOutcome {
-    /// It ended, with these words.
+    /// The member exited with this message.
     Refused(String),
-    /// It serves, and everything is there.
+    /// The member serves all its data unchanged.
     Same,
-    /// It answers no client.
+    /// The member keeps running but serves no client.
     Waits,
 }
 
-/// A stopped member's files, and how it is started.
+/// A stopped member, with a backup of its intact files and the data that it served.
 struct IntactMember<'a> {
     member: Member,
     data: PathBuf,
@@ -60,7 +61,7 @@ struct IntactMember<'a> {
     outcome: &'a mut BadInputOutcome,
 }
 
-/// All of them.
+/// Runs all cases with damaged files.
 pub(super) async fn run(
     programs: &Programs,
     folder: &Path,
@@ -71,7 +72,7 @@ pub(super) async fn run(
     write(&member, 0).await?;
     member.terminate().await?;
     let (data, kept) = (folder.join("own/m0"), folder.join("kept"));
-    // What an older day had.
+    // Keep a copy of this earlier state, to restore parts of it later.
     let older = folder.join("older");
     copy(&data, &older)?;
     member.start()?;
@@ -117,7 +118,8 @@ pub(super) async fn run(
 }
 
 impl IntactMember<'_> {
-    /// Turns one bit at a time, at places spread over the files.
+    /// Flips one bit at a time, at positions spread over the files, and starts the member after
+    /// each flip.
     async fn flipped(
         &mut self,
         row: u8,
@@ -147,7 +149,8 @@ impl IntactMember<'_> {
         Ok(())
     }
 
-    /// Starts the member on what is there; afterwards the sound files are put back.
+    /// Starts the member on its current files and checks the outcome, then restores the intact
+    /// files.
     async fn starts(&mut self, row: u8, name: &str, must: Must) -> Result<()> {
         let log = self.member.log().to_owned();
         drop(std::fs::remove_file(&log));
@@ -186,7 +189,7 @@ impl IntactMember<'_> {
             match served {
                 Ok(Some(held)) if held == self.held => return Ok(DamageOutcome::Same),
                 Ok(Some(held)) => bail!("it serves something else: {}", shown(&held, &self.held)),
-                // A read that meets the damage ends the member, or is refused.
+                // A read that hits the damage either stops the member or is rejected.
                 Ok(None) => {}
                 Err(error) if Instant::now() > deadline => return Err(error),
                 Err(_) => {}
@@ -196,7 +199,7 @@ impl IntactMember<'_> {
         }
     }
 
-    /// How it ended, if it did: its last line on standard error.
+    /// Returns the member's last line on standard error if it has exited.
     fn refusal(&mut self) -> Result<Option<DamageOutcome>> {
         let Some(status) = self.member.status()? else { return Ok(None) };
         let tail = self.member.tail();
@@ -204,7 +207,7 @@ impl IntactMember<'_> {
         Ok(Some(DamageOutcome::Refused(tail.lines().last().unwrap_or_default().to_owned())))
     }
 
-    /// Everything, when it answers.
+    /// Returns all of the member's data, or `None` if it does not accept connections.
     async fn served(&self) -> Result<Option<IntactAnswers>> {
         if dial(self.member.client_url()).await.is_err() {
             return Ok(None);
@@ -218,7 +221,7 @@ fn shown(found: &IntactAnswers, wanted: &IntactAnswers) -> String {
     format!("{found} pairs instead of {wanted}, or others")
 }
 
-/// Pairs, some deleted, some compacted away.
+/// Writes test keys, deletes one, and compacts some of the history.
 async fn write(member: &Member, from: u32) -> Result<()> {
     let mut kv = KvClient::new(dial(member.client_url()).await?);
     let mut revision = 0;
@@ -235,7 +238,7 @@ async fn write(member: &Member, from: u32) -> Result<()> {
     Ok(())
 }
 
-/// All pairs and the hash of their history.
+/// Reads all key-value pairs and the hash of their history.
 async fn held(member: &Member) -> Result<IntactAnswers> {
     let channel = dial(member.client_url()).await?;
     let range = pb::RangeRequest { key: "\0".into(), range_end: "\0".into(), ..Default::default() };
@@ -250,7 +253,7 @@ async fn held(member: &Member) -> Result<IntactAnswers> {
     Ok(IntactAnswers { hash: answer.hash, pairs })
 }
 
-/// The files under a folder whose names hold this, in order.
+/// Returns the sorted paths of the non-empty files under a folder whose names contain `name`.
 pub(super) fn found(folder: &Path, name: &str) -> Result<Vec<PathBuf>> {
     let mut found = Vec::new();
     let mut folders = vec![folder.to_owned()];
@@ -269,13 +272,13 @@ pub(super) fn found(folder: &Path, name: &str) -> Result<Vec<PathBuf>> {
     Ok(found)
 }
 
-/// Bytes up to the last that is not zero.
+/// Returns the length of a file without its trailing zeros.
 fn used(file: &Path) -> Result<usize> {
     let bytes = std::fs::read(file)?;
     Ok(bytes.iter().rposition(|byte| *byte != 0).map_or(0, |last| last + 1))
 }
 
-/// A copy that takes no room for zeros at the end of a file.
+/// Copies a folder, writing the trailing zeros of each file as a sparse region.
 pub(super) fn copy(from: &Path, to: &Path) -> Result<()> {
     std::fs::create_dir_all(to)?;
     for entry in std::fs::read_dir(from)? {

@@ -1,12 +1,12 @@
-//! Row 50 on a member that runs: its disk is full, takes no byte of the log, or fails a sync.
+//! Tests a running member whose disk fills up, has no space for the log, or fails a sync (row 50).
 //!
-//! The first three cases preload a few lines of C, so the disk fails for one process only. The last
-//! uses a private file system that is full to the last block. Where mounting is not permitted, that
-//! case is skipped and reported as skipped.
+//! The first three cases preload a small C library, so that the disk fails for one process only.
+//! The last case uses a private file system that is full to the last block. Where mounting is not
+//! permitted, that case is skipped and reported as skipped.
 //!
-//! Invariants: a write that met the failure is never acknowledged; the member ends with one line
-//! that names the file and the cause; no sync is tried again; with room again everything that was
-//! acknowledged is there.
+//! Invariants: a write that hit the failure is never acknowledged. The member exits with one line
+//! that names the file and the cause. A failed sync is never retried. Once space is available
+//! again, all acknowledged writes are there.
 //!
 //! Must not know: which file is written when.
 
@@ -24,14 +24,15 @@ use super::{BadInputOutcome, guard};
 use crate::process::machine::build_library;
 use crate::process::{Member, POLL, Programs, ServerKind, cluster, dial};
 
-/// Before the disk fails.
+/// The number of puts before the disk starts to fail.
 const PUTS_BEFORE: u64 = 5;
-/// A member may take some more into memory and into what it has of the log.
+/// The limit on acknowledged puts. After the fault, a member may still accept a few into memory and
+/// into its preallocated log.
 const PUTS_MAX: u64 = 20;
 const VALUE_BYTES: usize = 200_000;
 const ANSWER_WITHIN: Duration = Duration::from_secs(20);
 const ENDED_WITHIN: Duration = Duration::from_secs(30);
-/// The file system: room for a member's log and some state.
+/// The size of the private file system, which fits a member's log and some state.
 const DISK: &str = "200M";
 
 const MOUNTED: &str = "a full file system";
@@ -44,22 +45,22 @@ const CASES: &[(&str, &str, &str)] = &[
     ("a disk that fails a sync", "sync", "Input/output error"),
 ];
 
-/// A member whose disk can be made to fail, and the same member on a sound one.
+/// A member whose disk can be made to fail, and the same member with a healthy disk.
 struct FaultyDisk {
     failing: Member,
     healed: Member,
     fails: DiskFault,
 }
 
-/// How its disk is made to fail.
+/// The way in which a member's disk is made to fail.
 enum DiskFault {
-    /// This word is written here.
+    /// The fault starts when its name is written to this control file.
     ByControlFile(PathBuf, &'static str),
-    /// This file takes all the room.
+    /// The fault starts when this file takes up all free space.
     Filled(PathBuf),
 }
 
-/// All of them at once: most of it is waiting.
+/// Runs all disk cases concurrently, because most of their time is spent waiting.
 pub(super) async fn run(
     programs: &Programs,
     folder: &Path,
@@ -87,7 +88,7 @@ pub(super) async fn run(
     Ok(())
 }
 
-/// A member whose calls to the disk go through what is preloaded.
+/// Builds a member whose disk calls go through the preloaded library.
 fn preloaded(
     programs: &Programs,
     folder: &Path,
@@ -106,7 +107,7 @@ fn preloaded(
     Ok(FaultyDisk { failing, healed, fails: DiskFault::ByControlFile(control, says) })
 }
 
-/// The same member, run by another program.
+/// Returns the same member, launched through a wrapper program.
 fn run_by(program: &str, mut before: Vec<String>, programs: &Programs, sound: &Member) -> Member {
     before.push(programs.engram.display().to_string());
     before.extend(sound.arguments().iter().cloned());
@@ -114,8 +115,8 @@ fn run_by(program: &str, mut before: Vec<String>, programs: &Programs, sound: &M
     Member::new(program.into(), before, sound.log().to_owned(), url)
 }
 
-/// A member on a file system of its own, in a file, that only its process sees; or why there can be
-/// none.
+/// Builds a member on a private, file-backed file system that only its process sees. The inner
+/// error explains why that is not possible here.
 fn own_disk(programs: &Programs, folder: &Path) -> Result<Result<FaultyDisk, String>> {
     std::fs::create_dir_all(folder.join("m0"))?;
     let (image, mounted) = (folder.join("image"), folder.join("m0"));
@@ -142,7 +143,7 @@ fn own_disk(programs: &Programs, folder: &Path) -> Result<Result<FaultyDisk, Str
         }
     }
     let mut sound = cluster(programs, ServerKind::Engram, folder, 1, &[])?.remove(0);
-    // The root of a file system has a folder of its own in it.
+    // Use a subfolder, because the root of the file system contains `lost+found`.
     sound.add_argument(format!("--data-dir={}", mounted.join("data").display()));
     // The write must reach the full disk, so the check of free space is off.
     sound.add_argument("--min-free-disk-bytes=-1".to_owned());
@@ -155,7 +156,7 @@ fn own_disk(programs: &Programs, folder: &Path) -> Result<Result<FaultyDisk, Str
 }
 
 impl DiskFault {
-    /// From now on.
+    /// Starts the disk fault.
     fn begin(&self, member: &Member) -> Result<()> {
         let ballast = match self {
             DiskFault::ByControlFile(control, says) => return Ok(std::fs::write(control, says)?),
@@ -170,7 +171,7 @@ impl DiskFault {
         Ok(())
     }
 
-    /// The outcome alone.
+    /// Ends a fault that a control file triggered, and checks that a failed sync was not retried.
     fn end(&self) -> Result<()> {
         let DiskFault::ByControlFile(control, says) = self else { return Ok(()) };
         std::fs::remove_file(control)?;
@@ -182,7 +183,7 @@ impl DiskFault {
     }
 }
 
-/// The value of a put: nothing that could be packed.
+/// Returns an incompressible value for a put.
 fn value(number: u64) -> Vec<u8> {
     let mut value = vec![0; VALUE_BYTES];
     rand_chacha::ChaCha8Rng::seed_from_u64(number).fill_bytes(&mut value);
@@ -212,7 +213,8 @@ async fn fails(mut disk: FaultyDisk, cause: &str) -> Result<()> {
             Err(_) => break,
         }
         ensure!(acknowledged < PUTS_MAX, "{acknowledged} puts are acknowledged");
-        // What memory and log had room for is to be written to the state.
+        // Force the data that still fitted into memory and the log to be written to the state
+        // files.
         if acknowledged > PUTS_BEFORE {
             let written = maintenance.defragment(pb::DefragmentRequest {}).await;
             ensure!(written.is_err(), "a defragmentation without room");
@@ -237,7 +239,7 @@ async fn fails(mut disk: FaultyDisk, cause: &str) -> Result<()> {
     member.kill()
 }
 
-/// A fresh member on a disk without any room does not start, and does when there is some.
+/// Checks that a fresh member fails to start on a full disk, and starts once there is space.
 async fn starts_full(programs: &Programs, folder: &Path, shim: &Path) -> Result<()> {
     let mut disk = preloaded(programs, folder, shim, "grow")?;
     disk.fails.begin(&disk.failing)?;
@@ -249,7 +251,8 @@ async fn starts_full(programs: &Programs, folder: &Path, shim: &Path) -> Result<
     disk.healed.kill()
 }
 
-/// The member exits by itself with code 1 and prints one line that names the file and the cause.
+/// Checks that the member exits by itself with code 1 and prints one line that names the file and
+/// the cause.
 async fn one_line(member: &mut Member, cause: &str) -> Result<()> {
     let deadline = Instant::now() + ENDED_WITHIN;
     let status = loop {

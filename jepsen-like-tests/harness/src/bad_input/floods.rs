@@ -1,9 +1,9 @@
-//! Clients that do not read, and floods of frames that cost the sender little.
+//! Tests clients that do not read their responses, and floods of frames that are cheap to send.
 //!
-//! Invariants: others are served meanwhile; the member's memory grows by a bounded amount; a
-//! connection that is cut off is as good an answer as one that is served.
+//! Invariants: other clients are still served, and the member's memory growth is bounded. Closing
+//! the connection is as acceptable as serving it.
 //!
-//! Must not know: how the server notices.
+//! Must not know: how the server detects a flood.
 
 use std::time::{Duration, Instant};
 
@@ -16,19 +16,21 @@ use super::http2::{INITIAL_WINDOW, RawConnection, flag, frame, headers, kind, me
 use super::{BadInputOutcome, BadInputPlan, guard};
 use crate::process::{Member, dial};
 
-/// What a flood may cost the server, whatever it sends.
+/// The maximum memory growth that any flood may cause in the server.
 const FLOOD_BYTES_MAX: u64 = 64 << 20;
-/// What clients that do not read may cost: less than a tenth of what they do not read.
+/// The maximum memory growth that clients that do not read may cause. It is less than a tenth of
+/// the unread data.
 const UNREAD_BYTES_MAX: u64 = 256 << 20;
-/// During a flood, another client's read must be answered within this time.
+/// The time within which another client's read must complete during a flood.
 const READ_WITHIN: Duration = Duration::from_secs(3);
-/// A flood ends then, also when the server takes it slowly.
+/// The maximum duration of a flood, even if the server reads it slowly.
 const FLOOD_WITHIN: Duration = Duration::from_secs(2);
 
 const RANGE: &str = "/etcdserverpb.KV/Range";
 const WATCH: &str = "/etcdserverpb.Watch/Watch";
 
-/// A flood: name, what is sent once, and what is sent again and again, by its number.
+/// A flood of frames: its name, the bytes sent once at the start, and a function that builds each
+/// repeated part from its number.
 struct Flood {
     name: &'static str,
     times: u32,
@@ -36,7 +38,7 @@ struct Flood {
     more: Box<dyn Fn(u32) -> Vec<u8> + Send + Sync>,
 }
 
-/// All of them, on one member.
+/// Runs all flood cases against one member.
 pub(super) async fn run(
     member: &mut Member,
     plan: &BadInputPlan,
@@ -94,7 +96,7 @@ fn floods(url: &str, scale: u32) -> Vec<Flood> {
     ]
 }
 
-/// The member during and after a flood.
+/// Sends a flood and checks the member during and after it.
 async fn under(member: &Member, url: &str, flood: &Flood) -> Result<()> {
     let before = guard::before(member).await?;
     let mut raw = RawConnection::open(url, &[]).await?;
@@ -104,7 +106,7 @@ async fn under(member: &Member, url: &str, flood: &Flood) -> Result<()> {
         for number in 0..flood.times {
             bytes.extend((flood.more)(number));
             if bytes.len() > 32 * 1024 {
-                // Whom the server cuts off, it has answered.
+                // Stop if the server closes the connection, which is a valid reaction to a flood.
                 if raw.send(&bytes).await.is_err() || Instant::now() > deadline {
                     return;
                 }
@@ -126,7 +128,7 @@ async fn under(member: &Member, url: &str, flood: &Flood) -> Result<()> {
     guard::after(member, before, FLOOD_BYTES_MAX).await
 }
 
-/// Answers of a megabyte each, for which their client leaves no room.
+/// Requests responses of one megabyte each from a client whose flow control window is zero.
 async fn zero_windows(member: &Member, url: &str) -> Result<()> {
     put(member, "large", 1 << 20).await?;
     let before = guard::before(member).await?;
@@ -138,14 +140,14 @@ async fn zero_windows(member: &Member, url: &str) -> Result<()> {
         let body = frame(kind::DATA, flag::END_STREAM, stream, &message(&range));
         raw.send(&[call, body].concat()).await?;
     }
-    // The heads of the answers come; their bodies wait.
+    // The response headers arrive, while flow control holds back the bodies.
     for _ in 0..100 {
         raw.next(kind::HEADERS).await?;
     }
     guard::after(member, before, UNREAD_BYTES_MAX).await
 }
 
-/// Watches of one key that is written two hundred times with half a megabyte.
+/// Opens watches that are never read, on a key that is then written 200 times with half a megabyte.
 async fn unread_watches(member: &Member, url: &str) -> Result<()> {
     let mut watchers = Vec::new();
     for _ in 0..20 {

@@ -1,9 +1,9 @@
-//! Sends broken gRPC frames, compression bombs and invalid protobuf, and compares the answers of
+//! Sends broken gRPC frames, compression bombs and invalid protobuf, and compares the responses of
 //! both servers.
 //!
-//! Invariants: what a server answers to bytes that never reach a service must be the same code and,
-//! where it is not each decoder's own, the same text; after each case the member lives with the
-//! same pairs and about as much memory.
+//! Invariants: for bytes that never reach a service, both servers must return the same code, and
+//! the same message unless it is specific to the decoder. After each case, the member is alive with
+//! the same keys and about the same memory use.
 //!
 //! Must not know: how a server decodes.
 
@@ -21,19 +21,20 @@ use crate::diff::gateway::frames::decoded;
 use crate::http_client::address;
 use crate::process::Member;
 
-/// What one case may cost: less than any of the bombs.
+/// The maximum memory growth per case, which is less than the unpacked size of any compression
+/// bomb.
 const CASE_BYTES_MAX: u64 = 48 << 20;
 const ANSWER_WITHIN: Duration = Duration::from_secs(10);
-/// A server that has not answered by then waits for more.
+/// The time without a response after which a server is assumed to be waiting for more input.
 const SILENT_FOR: Duration = Duration::from_secs(1);
 const TOO_LATE: &str = "200 4 context deadline exceeded";
-/// What etcd's watch of health says at its end.
+/// The status with which etcd ends a health watch.
 const ENDED: &str = "200 1 Stream has ended.";
 /// hyper's error text for RST_STREAM with CANCEL.
 const TAKEN_BACK: &str = "stream error received: stream no longer needed";
 const NO_ANSWER: &str = "no answer";
 
-/// One call: headers in place of the usual ones, and its body.
+/// One test call, with its request headers, its body and the expected reply.
 struct FrameCall {
     row: u8,
     name: &'static str,
@@ -41,7 +42,7 @@ struct FrameCall {
     path: &'static str,
     headers: Vec<(&'static str, &'static str)>,
     body: Vec<u8>,
-    /// An empty frame of data ends the stream, not its headers.
+    /// Whether the stream is ended by an empty DATA frame instead of by the HEADERS frame.
     ends_late: bool,
     expected: ExpectedReply,
 }
@@ -49,16 +50,16 @@ struct FrameCall {
 /// The reply that the servers must send.
 #[derive(Debug, Clone, Copy)]
 enum ExpectedReply {
-    /// HTTP status, gRPC status and text, on both.
+    /// Both servers return this HTTP status, gRPC status and message.
     Both(&'static str),
-    /// The same HTTP and gRPC status on both; the text is each decoder's own.
+    /// Both servers return this HTTP and gRPC status, but the message is specific to each decoder.
     Code(&'static str),
-    /// The real etcd's, and ours, which is another on purpose.
+    /// The replies of etcd and of Engram, which differ on purpose.
     Each(&'static str, &'static str),
-    /// Ours; the real etcd waits for more.
+    /// Engram returns this reply immediately, while etcd waits for more input.
     AtOnce(&'static str),
-    /// The end of a stream at its deadline: that word; the real etcd's handler may be first with
-    /// one of its own, or its timer, which takes the stream back.
+    /// The stream ends at its deadline, and Engram reports that the deadline was exceeded. etcd may
+    /// instead return its handler's own status or reset the stream.
     Deadline,
 }
 
@@ -66,17 +67,17 @@ const RANGE_PATH: &str = "/etcdserverpb.KV/Range";
 const USER_ADD_PATH: &str = "/etcdserverpb.Auth/UserAdd";
 const WATCH_PATH: &str = "/etcdserverpb.Watch/Watch";
 const HEALTH_PATH: &str = "/grpc.health.v1.Health/Check";
-/// A range of the key `foo`.
+/// An encoded range request for the key `foo`.
 const RANGE: &[u8] = b"\x0a\x03foo";
-/// A watch of the key `foo`.
+/// An encoded watch request for the key `foo`.
 const WATCH: &[u8] = b"\x0a\x05\x0a\x03foo";
 /// prost's error text for a number in place of the key.
 const OTHER_TYPE: &str = "200 13 failed to decode Protobuf message: RangeRequest.key: \
                           invalid wire type: Varint (expected LengthDelimited)";
-/// The name `nobody` in field 1.
+/// An encoded message with the name `nobody` in field 1.
 const NAME: &[u8] = b"\x0a\x06nobody";
 
-/// Runs all of them on both servers.
+/// Runs all frame cases against both servers.
 pub(super) async fn run(
     etcd: &str,
     engram: &mut Member,
@@ -123,7 +124,7 @@ async fn one(etcd: &str, engram: &Member, call: &FrameCall) -> Result<()> {
     guard::after(engram, before, CASE_BYTES_MAX).await
 }
 
-/// A message with its five bytes in front.
+/// Prepends the five-byte gRPC header, with this flag and length, to a message.
 fn framed(flag: u8, length: u32, message: &[u8]) -> Vec<u8> {
     [&[flag][..], &length.to_be_bytes(), message].concat()
 }
@@ -132,7 +133,7 @@ fn whole(flag: u8, message: &[u8]) -> Vec<u8> {
     framed(flag, u32::try_from(message.len()).unwrap_or(u32::MAX), message)
 }
 
-/// A range over gRPC, except for its body.
+/// Builds a gRPC Range call with the given body.
 fn call(row: u8, name: &'static str, body: Vec<u8>, expected: ExpectedReply) -> FrameCall {
     FrameCall {
         row,
@@ -146,13 +147,13 @@ fn call(row: u8, name: &'static str, body: Vec<u8>, expected: ExpectedReply) -> 
     }
 }
 
-/// With more headers.
+/// Adds headers to a call.
 fn said(mut call: FrameCall, headers: &[(&'static str, &'static str)]) -> FrameCall {
     call.headers.extend(headers);
     call
 }
 
-/// With other headers.
+/// Replaces the headers of a call.
 fn instead(call: FrameCall, headers: &[(&'static str, &'static str)]) -> FrameCall {
     FrameCall { headers: headers.to_vec(), ..call }
 }
@@ -169,7 +170,7 @@ fn calls() -> Vec<FrameCall> {
     groups.into_iter().flatten().collect()
 }
 
-/// Row 23.
+/// Returns the cases with invalid or oversized compression (row 23).
 fn compressed() -> Vec<FrameCall> {
     use ExpectedReply::{Both, Code};
     const GZIP: [(&str, &str); 1] = [("grpc-encoding", "gzip")];
@@ -191,7 +192,7 @@ fn compressed() -> Vec<FrameCall> {
     ]
 }
 
-/// Row 24.
+/// Returns the cases with invalid gRPC framing (row 24).
 fn framed_wrongly() -> Vec<FrameCall> {
     use ExpectedReply::{AtOnce, Both, Each};
     let two = [whole(0, RANGE), whole(0, RANGE)].concat();
@@ -227,7 +228,7 @@ fn framed_wrongly() -> Vec<FrameCall> {
     ]
 }
 
-/// Row 24: what comes before the frames.
+/// Returns the cases with unusual HTTP methods and content types (row 24).
 fn not_asked_as_grpc() -> Vec<FrameCall> {
     use ExpectedReply::Both;
     let range = |name, expected| call(24, name, whole(0, RANGE), expected);
@@ -274,7 +275,7 @@ fn not_asked_as_grpc() -> Vec<FrameCall> {
     ]
 }
 
-/// Row 24: deadlines that cannot be read, and those that can.
+/// Returns the cases with invalid and valid `grpc-timeout` headers (row 24).
 fn deadlines() -> Vec<FrameCall> {
     use ExpectedReply::{Both, Deadline};
     let until = |name, value, expected| {
@@ -318,7 +319,8 @@ fn deadlines() -> Vec<FrameCall> {
     ]
 }
 
-/// Row 24: health checks of unknown services. A health watch stays open, so it gets a deadline.
+/// Returns the health checks of unknown services (row 24). A health watch stays open, so it gets a
+/// deadline.
 fn unknown_health() -> Vec<FrameCall> {
     use ExpectedReply::{Both, Deadline};
     let asked =
@@ -332,7 +334,7 @@ fn unknown_health() -> Vec<FrameCall> {
     ]
 }
 
-/// Row 25.
+/// Returns the cases with invalid or unusual protobuf (row 25).
 fn undecodable() -> Vec<FrameCall> {
     use ExpectedReply::{Both, Code, Each};
     let proto = |name, message: &[u8], expected| call(25, name, whole(0, message), expected);
@@ -363,7 +365,8 @@ fn undecodable() -> Vec<FrameCall> {
     ]
 }
 
-/// HTTP status, gRPC status, and its text; a page's text where there is no gRPC status.
+/// Sends a call and returns its HTTP status, gRPC status and message. If there is no gRPC status,
+/// returns the HTTP status and the body.
 async fn ask(url: &str, call: &FrameCall, patience: Duration) -> Result<String> {
     tokio::time::timeout(patience, answered(url, call)).await.context(NO_ANSWER)?
 }
@@ -403,9 +406,10 @@ async fn answered(url: &str, call: &FrameCall) -> Result<String> {
     })
 }
 
-/// A gzip stream of this many bytes that unpacks to 158 times as many zeros.
+/// Builds a gzip stream of `bytes` bytes that unpacks to 158 times as many zeros.
 ///
-/// *Source*: RFC 1951, section 3.2.6: with the fixed codes, 258 more of the last byte are 13 bits.
+/// *Source*: RFC 1951, section 3.2.6: with the fixed codes, 13 bits encode 258 repetitions of the
+/// last byte.
 fn zeros_in_gzip(bytes: usize) -> Vec<u8> {
     let mut stream = vec![0x1f, 0x8b, 8, 0, 0, 0, 0, 0, 0, 3];
     let (mut held, mut bits) = (0_u64, 0);
@@ -418,7 +422,8 @@ fn zeros_in_gzip(bytes: usize) -> Vec<u8> {
             bits -= 8;
         }
     };
-    // The last block, with fixed codes; one zero; then copies. Codes are written from their front.
+    // Write a final block with fixed codes, one literal zero, and then back-references. Codes are
+    // written most significant bit first.
     push(&mut stream, 0b011, 3);
     push(&mut stream, u64::from(0b0011_0000_u8.reverse_bits()), 8);
     while stream.len() < bytes {

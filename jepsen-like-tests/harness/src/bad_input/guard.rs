@@ -1,5 +1,5 @@
-//! Checks a member after a bad input: it runs and answers, its pairs are the same, its memory grew
-//! by no more than the limit, and its log contains no panic.
+//! Checks a member after a bad input: it is running and responsive, its keys are unchanged, its
+//! memory grew by no more than the limit, and its log contains no panic.
 //!
 //! Must not know: what the input was.
 
@@ -12,34 +12,34 @@ use services::etcdserverpb::maintenance_client::MaintenanceClient;
 
 use crate::process::{Member, dial};
 
-/// A read must be answered within this time, whatever others send.
+/// The time within which a read must complete, whatever other clients send.
 const READ_WITHIN: Duration = Duration::from_secs(3);
 
-/// A member as it was before.
+/// A member's key hash and memory use before a bad input.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Before {
     hash: (u32, i64),
     resident_bytes: u64,
 }
 
-/// Looks at a member.
+/// Records a member's key hash and memory use.
 pub(super) async fn before(member: &Member) -> Result<Before> {
     Ok(Before { hash: hash(member).await?, resident_bytes: member.resident_bytes() })
 }
 
 impl Before {
-    /// The revision of before.
+    /// Returns the member's revision at the time of the recording.
     pub(super) fn revision(&self) -> i64 {
         self.hash.1
     }
 
-    /// Keeps the earlier memory figure but takes the current pairs, after an intended write.
+    /// Keeps the earlier memory figure but takes the current key hash, after an intended write.
     pub(super) async fn with_pairs_of(self, member: &Member) -> Result<Self> {
         Ok(Before { hash: hash(member).await?, ..self })
     }
 }
 
-/// Looks again. *Errors*: what does not hold.
+/// Checks the member against its earlier state. *Errors*: the first check that fails.
 pub(super) async fn after(member: &Member, before: Before, growth_bytes_max: u64) -> Result<()> {
     let resident = member.resident_bytes();
     quiet_log(member)?;
@@ -57,7 +57,7 @@ pub(super) async fn after(member: &Member, before: Before, growth_bytes_max: u64
     Ok(())
 }
 
-/// *Errors*: the log contains a panic.
+/// Checks the member's log. *Errors*: the log contains a panic.
 pub(super) fn quiet_log(member: &Member) -> Result<()> {
     let log = std::fs::read(member.log()).unwrap_or_default();
     let log = String::from_utf8_lossy(&log);
@@ -66,7 +66,7 @@ pub(super) fn quiet_log(member: &Member) -> Result<()> {
     Ok(())
 }
 
-/// How long a linearizable read on a connection of its own took.
+/// Returns how long a linearizable read on a new connection takes.
 pub(super) async fn read(member: &Member) -> Result<Duration> {
     let began = Instant::now();
     let mut kv = KvClient::new(dial(member.client_url()).await?);
@@ -75,7 +75,7 @@ pub(super) async fn read(member: &Member) -> Result<Duration> {
     Ok(began.elapsed())
 }
 
-/// Hash of all pairs, and the revision.
+/// Returns the hash of all keys and the revision at which it was computed.
 async fn hash(member: &Member) -> Result<(u32, i64)> {
     let mut client = MaintenanceClient::new(dial(member.client_url()).await?);
     let answer = client.hash_kv(HashKvRequest { revision: 0 }).await?.into_inner();

@@ -1,6 +1,6 @@
-//! Requests over HTTP/1 that a proxy and a server might take apart at different places.
+//! Tests request smuggling: HTTP/1 requests whose end a proxy and a server might place differently.
 //!
-//! Invariant: behind such bytes no second request is served: what is smuggled in writes nothing.
+//! Invariant: no second request is served after such bytes, so the smuggled request writes nothing.
 //!
 //! Must not know: how the server reads a request.
 
@@ -21,14 +21,14 @@ const CASE_BYTES_MAX: u64 = 32 << 20;
 const SMUGGLED: &str = "POST /v3/kv/put HTTP/1.1\r\nHost: a\r\nContent-Length: 33\r\n\r\n\
                         {\"key\":\"c211Z2c=\",\"value\":\"YQ==\"}\n";
 
-/// Name, the odd headers of a range, its body.
+/// The cases, each with its name and the ambiguous headers and body of a range request.
 const CASES: &[(&str, &str, &str)] = &[
     ("a length and chunks", "Content-Length: 200\r\nTransfer-Encoding: chunked\r\n", "0\r\n\r\n"),
     ("two lengths", "Content-Length: 2\r\nContent-Length: 20\r\n", "{}"),
     ("a space before the colon", "Content-Length : 2\r\n", "{}"),
 ];
 
-/// All of them, on Engram: Go's own server is as strict.
+/// Runs all cases against Engram only. Go's HTTP server is equally strict.
 pub(super) async fn run(member: &Member, outcome: &mut BadInputOutcome) -> Result<()> {
     for (name, headers, body) in CASES {
         let held = one(member, headers, body).await;

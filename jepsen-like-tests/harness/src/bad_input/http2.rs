@@ -1,7 +1,7 @@
-//! Just enough HTTP/2 to break its rules: frames are written exactly as the caller gives them, and
-//! nothing is read unless the caller asks.
+//! A minimal HTTP/2 client for violating the protocol. Frames are written exactly as the caller
+//! gives them, and nothing is read unless the caller requests it.
 //!
-//! Must not know: what a flood is good for.
+//! Must not know: the purpose of the frames.
 
 use std::time::Duration;
 
@@ -11,7 +11,7 @@ use tokio::net::TcpStream;
 
 use crate::http_client::address;
 
-/// Kinds of frames. *Source*: RFC 9113, section 6.
+/// The HTTP/2 frame types. *Source*: RFC 9113, section 6.
 pub(super) mod kind {
     pub(in super::super) const DATA: u8 = 0;
     pub(in super::super) const HEADERS: u8 = 1;
@@ -21,20 +21,20 @@ pub(super) mod kind {
     pub(in super::super) const CONTINUATION: u8 = 9;
 }
 
-/// Flags of frames.
+/// The HTTP/2 frame flags.
 pub(super) mod flag {
     pub(in super::super) const END_STREAM: u8 = 1;
     pub(in super::super) const END_HEADERS: u8 = 4;
 }
 
-/// SETTINGS_INITIAL_WINDOW_SIZE.
+/// The identifier of the setting SETTINGS_INITIAL_WINDOW_SIZE.
 pub(super) const INITIAL_WINDOW: u16 = 4;
 
 const PREFACE: &[u8] = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n";
-/// A write that takes longer means that the server reads no more.
+/// The write timeout. A write that takes longer means that the server has stopped reading.
 const WRITE_WITHIN: Duration = Duration::from_secs(3);
 
-/// One connection.
+/// An HTTP/2 connection on which raw frames are sent and received.
 pub(super) struct RawConnection {
     stream: TcpStream,
 }
@@ -53,13 +53,13 @@ impl RawConnection {
         Ok(raw)
     }
 
-    /// Sends bytes. *Errors*: the server closed the connection, or reads no more.
+    /// Sends bytes. *Errors*: the server closed the connection or has stopped reading.
     pub(super) async fn send(&mut self, bytes: &[u8]) -> Result<()> {
         let sent = tokio::time::timeout(WRITE_WITHIN, self.stream.write_all(bytes)).await;
         Ok(sent.map_err(|_| anyhow!("the server reads no more"))??)
     }
 
-    /// Reads up to the next frame of this kind; its payload.
+    /// Reads frames until one has the wanted type, and returns its payload.
     pub(super) async fn next(&mut self, wanted: u8) -> Result<Vec<u8>> {
         loop {
             let mut head = [0; 9];
@@ -74,14 +74,14 @@ impl RawConnection {
     }
 }
 
-/// One frame.
+/// Encodes one HTTP/2 frame.
 pub(super) fn frame(kind: u8, flags: u8, stream: u32, payload: &[u8]) -> Vec<u8> {
     let length = u32::try_from(payload.len()).unwrap_or(u32::MAX).to_be_bytes();
     let head = [length[1], length[2], length[3], kind, flags];
     [&head[..], &stream.to_be_bytes(), payload].concat()
 }
 
-/// The headers of a gRPC call, and more behind them; nothing is compressed.
+/// Encodes the headers of a gRPC call followed by the headers in `more`, without compression.
 pub(super) fn headers(url: &str, path: &str, more: &[(&str, &str)]) -> Vec<u8> {
     let usual = [
         (":method", "POST"),
@@ -94,12 +94,13 @@ pub(super) fn headers(url: &str, path: &str, more: &[(&str, &str)]) -> Vec<u8> {
     usual.iter().chain(more).flat_map(|(name, value)| literal(name, value)).collect()
 }
 
-/// A header that no table keeps. *Source*: RFC 7541, section 6.2.2.
+/// Encodes a header as a literal that is not added to the HPACK table. *Source*: RFC 7541, section
+/// 6.2.2.
 pub(super) fn literal(name: &str, value: &str) -> Vec<u8> {
     [&[0][..], &text(name), &text(value)].concat()
 }
 
-/// A text with its length in front. *Source*: RFC 7541, section 5.
+/// Encodes a string with its HPACK length prefix. *Source*: RFC 7541, section 5.
 fn text(text: &str) -> Vec<u8> {
     let mut bytes = Vec::new();
     let mut rest = text.len();
@@ -117,7 +118,7 @@ fn text(text: &str) -> Vec<u8> {
     [&bytes[..], text.as_bytes()].concat()
 }
 
-/// A gRPC message with its five bytes in front.
+/// Prepends the five-byte gRPC header to a message.
 pub(super) fn message(message: &[u8]) -> Vec<u8> {
     let length = u32::try_from(message.len()).unwrap_or(u32::MAX).to_be_bytes();
     [&[0][..], &length, message].concat()
@@ -131,7 +132,8 @@ mod tests {
     fn frames_and_lengths_are_those_of_the_standards() {
         assert_eq!(frame(kind::PING, 1, 2, b"ab"), [0, 0, 2, 6, 1, 0, 0, 0, 2, b'a', b'b']);
         assert_eq!(literal("a", "bc"), [0, 1, b'a', 2, b'b', b'c']);
-        // RFC 7541, C.1.2: 1337 with a prefix of five bits is 31, 154, 10; here of seven.
+        // RFC 7541, C.1.2 encodes 1337 with a five-bit prefix as 31, 154, 10. Here the prefix has
+        // seven bits.
         assert_eq!(text(&"x".repeat(1337))[..3], [127, 186, 9]);
         assert_eq!(message(b"abc"), [0, 0, 0, 0, 3, b'a', b'b', b'c']);
     }

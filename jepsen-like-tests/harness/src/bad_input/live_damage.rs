@@ -1,11 +1,11 @@
-//! Row 56 on a member that runs: bits of the state's tables are turned while it reads, compacts,
-//! defragments and makes snapshots, all at once.
+//! Bad-input row 56 on a running member: flips bits in the state's table files while the member
+//! concurrently reads, compacts, defragments and takes snapshots.
 //!
-//! Invariants: every answer is the right one or an error, also in a snapshot, which is whole or
-//! does not come to its end; the member lives, or ends with one clear line; a restart on what is
-//! left serves every pair, or nothing.
+//! Invariants: every response is correct or an error, and a snapshot is either intact or fails
+//! before it completes. The member keeps running, or exits with one clear error line. After a
+//! restart on the damaged data, it serves every key or nothing.
 //!
-//! Must not know: what a table's bytes mean.
+//! Must not know: the format of a table file.
 
 use std::collections::BTreeMap;
 use std::os::unix::fs::FileExt as _;
@@ -24,23 +24,25 @@ use super::data_files::{copy, found};
 use super::{BadInputOutcome, BadInputPlan, fresh, guard};
 use crate::process::{Member, POLL, Programs, ServerKind, dial};
 
-/// Members that are damaged, for each unit of the plan's scale.
+/// The number of members to corrupt, per unit of the plan's scale.
 const MEMBERS: u64 = 2;
-/// Bits turned in each.
+/// The number of bits to flip in each member.
 const FLIPS: usize = 6;
 const KEYS: u64 = 120;
-/// Puts: the older half of the history can be compacted away.
+/// The number of puts. Each key is written twice, so the older half of the history can be
+/// compacted.
 const PUTS: u64 = 240;
 const VALUE_BYTES: usize = 3000;
-/// How long it is asked for more while all goes on.
+/// How long reads continue while the other operations run.
 const ASKED_FOR: Duration = Duration::from_millis(400);
 const ENDED_WITHIN: Duration = Duration::from_secs(20);
 const ANSWER_WITHIN: Duration = Duration::from_secs(10);
 
-/// What a member must answer, if anything.
+/// The keys and values that every successful read must return.
 type Pairs = BTreeMap<Bytes, Bytes>;
 
-/// How often damage was met, so that checks which met none do not pass for others.
+/// How often the corruption was detected, so that a run that never hit it does not pass by
+/// accident.
 #[derive(Debug, Default)]
 struct DamageCounts {
     refusals: u64,
@@ -80,7 +82,7 @@ fn value(number: u64) -> Bytes {
     value.into()
 }
 
-/// Writes every key several times; what each holds in the end.
+/// Writes every key several times, and returns the final values.
 async fn write(member: &Member) -> Result<Pairs> {
     let mut kv = KvClient::new(dial(member.client_url()).await?);
     let mut pairs = Pairs::new();
@@ -102,7 +104,7 @@ async fn damaged(
     member.start()?;
     member.ready().await?;
     let channel = dial(member.client_url()).await?;
-    // New files, of which nothing is held in memory yet.
+    // Defragment to get new files, of which nothing is cached in memory yet.
     ensure!(defragment(&channel).await, "a sound member is not defragmented");
     turn_bits(data, number)?;
     let work = async {
@@ -119,7 +121,7 @@ async fn damaged(
     met.refusals += refused + u64::from(!compacted) + u64::from(!defragmented);
     met.snapshots_refused += u64::from(!snapshot);
     guard::quiet_log(member)?;
-    // Its log may have said that it stops: then it does.
+    // If the log announces that the member stops, the member must exit.
     if std::fs::read_to_string(member.log())?.contains("the member stops") {
         ended(member).await?;
         met.ended += 1;
@@ -131,7 +133,7 @@ async fn damaged(
     restarted(member, pairs).await
 }
 
-/// Turns bits where the tables lie, spread over them; the member has the files open.
+/// Flips bits at random positions across the table files, which the member has open.
 fn turn_bits(data: &Path, number: u64) -> Result<()> {
     let files = found(&data.join("member/state"), ".sst")?;
     let lengths =
@@ -156,7 +158,7 @@ fn turn_bits(data: &Path, number: u64) -> Result<()> {
     Ok(())
 }
 
-/// Reads every key, one by one and all together, again and again; how often it was refused.
+/// Repeatedly reads keys, individually and as one range. Returns the number of reads that failed.
 async fn reads(channel: &Channel, pairs: &Pairs) -> Result<u64> {
     let mut kv = KvClient::new(channel.clone()).max_decoding_message_size(usize::MAX);
     let (began, mut refused) = (Instant::now(), 0);
@@ -184,7 +186,8 @@ async fn reads(channel: &Channel, pairs: &Pairs) -> Result<u64> {
     Ok(refused)
 }
 
-/// *Errors*: another pair than was written, or one too few.
+/// Checks the result of a read. *Errors*: a key or value differs from what was written, or the
+/// number of keys is wrong.
 fn right(found: &[proto::mvccpb::KeyValue], key: &Bytes, whole: bool, pairs: &Pairs) -> Result<()> {
     let wanted = if whole { pairs.len() } else { 1 };
     ensure!(found.len() == wanted, "{} pairs instead of {wanted}", found.len());
@@ -195,7 +198,7 @@ fn right(found: &[proto::mvccpb::KeyValue], key: &Bytes, whole: bool, pairs: &Pa
     Ok(())
 }
 
-/// Half of the history; whether it was taken.
+/// Compacts half of the history, and returns whether the request succeeded.
 async fn compact(channel: &Channel, number: u64) -> bool {
     let revision = i64::try_from(PUTS / 2 - number % 7).unwrap_or(2);
     let compact = pb::CompactionRequest { revision, physical: false };
@@ -207,7 +210,8 @@ async fn defragment(channel: &Channel) -> bool {
     maintenance.defragment(pb::DefragmentRequest {}).await.is_ok()
 }
 
-/// Whether a snapshot came to its end. *Errors*: it did, and lacks a value.
+/// Downloads a snapshot, and returns whether the download completed. *Errors*: it completed, but a
+/// value is missing.
 async fn snapshot(channel: &Channel, pairs: &Pairs) -> Result<bool> {
     let mut maintenance = MaintenanceClient::new(channel.clone());
     let Ok(pieces) = maintenance.snapshot(pb::SnapshotRequest {}).await else { return Ok(false) };
@@ -219,7 +223,7 @@ async fn snapshot(channel: &Channel, pairs: &Pairs) -> Result<bool> {
             Err(_) => return Ok(false),
         }
     }
-    // Each value lies in the file as it is; its first eight bytes are no other's.
+    // Each value appears verbatim in the file, and its first eight bytes are unique.
     let start = |value: &[u8]| value.first_chunk::<8>().copied();
     let mut missing: BTreeMap<_, _> = pairs.values().map(|value| (start(value), value)).collect();
     let starts: std::collections::HashSet<_> = missing.keys().copied().collect();
@@ -235,7 +239,7 @@ async fn snapshot(channel: &Channel, pairs: &Pairs) -> Result<bool> {
     Ok(true)
 }
 
-/// Waits for the end that was announced: with one clear line, and no code of success.
+/// Waits for the announced exit, which must have one clear error line and exit code 1.
 async fn ended(member: &mut Member) -> Result<()> {
     let deadline = Instant::now() + ENDED_WITHIN;
     let status = loop {
@@ -255,7 +259,8 @@ async fn ended(member: &mut Member) -> Result<()> {
     Ok(())
 }
 
-/// A start on what is left: every pair, an error for each that is asked for, or no start.
+/// Restarts the member on the damaged data. It must return every key, fail the read, or exit with a
+/// clear error.
 async fn restarted(member: &mut Member, pairs: &Pairs) -> Result<()> {
     member.start()?;
     let deadline = Instant::now() + ENDED_WITHIN;
@@ -272,7 +277,7 @@ async fn restarted(member: &mut Member, pairs: &Pairs) -> Result<()> {
             let mut kv = KvClient::new(channel).max_decoding_message_size(usize::MAX);
             match kv.range(all).await {
                 Ok(answer) => return right(&answer.into_inner().kvs, &Bytes::new(), true, pairs),
-                // It has no leader yet, or is about to end.
+                // The member has no leader yet, or is about to exit.
                 Err(status) if status.code() == tonic::Code::Unavailable => {}
                 Err(_) => return Ok(()),
             }

@@ -1,12 +1,11 @@
-//! Bad input: each case with its exact answer, on Engram and on the real etcd where it can be asked
-//! too, and with the state as it was before.
+//! The bad-input suite: checks the exact response to each case, on Engram and where possible on
+//! etcd, and that the state is unchanged.
 //!
-//! `rows` is the list of the sixty cases: what each is answered with and which check proves it.
-//! `docs/compatibility/bad-input.md` is that list as a page.
+//! `rows` is the table of the sixty cases, with the expected responses and the checks that prove
+//! them. `docs/compatibility/bad-input.md` is generated from that table.
 //!
-//! Invariants: what is expected is written down here; where the real etcd answers another way that
-//! is written down too, with the reason; a check that a row names and that did not run is a
-//! finding.
+//! Invariants: every expected result is written down in this suite, and so is every difference from
+//! etcd, with its reason. A check that a row names but that did not run is reported as a failure.
 //!
 //! Must not know: how a server decodes.
 
@@ -44,34 +43,35 @@ pub use page::page;
 pub use services::OURS_ALONE;
 pub use start_cases::ANSWERED_ANOTHER_WAY;
 
-/// How much is done.
+/// The size and selection of a bad-input run.
 #[derive(Debug, Clone)]
 pub struct BadInputPlan {
-    /// Frames of each flood, connections, flipped bytes: this many times what the short form has.
+    /// The multiplier for the numbers of flood frames, connections and flipped bytes, relative to
+    /// the short run.
     pub scale: u32,
-    /// Only the parts whose name holds this.
+    /// If set, only the parts whose name contains this text are run.
     pub only: Option<String>,
 }
 
-/// What was seen.
+/// The results of a bad-input run.
 #[derive(Debug, Default)]
 pub struct BadInputOutcome {
-    /// Checks that held.
+    /// The number of checks that passed.
     pub passed: u64,
-    /// What did not, in words.
+    /// A description of each check that failed.
     pub findings: Vec<String>,
     /// The checks that ran, by row and name.
     ran: BTreeSet<(u8, String)>,
 }
 
 impl BadInputOutcome {
-    /// Notes a check that cannot be made here, and says so.
+    /// Records a check that cannot run on this machine, and reports it as not run.
     fn skip(&mut self, row: u8, name: &str, why: &str) {
         programs::not_run(&format!("bad input, row {row}, {name}"), why);
         self.ran.insert((row, name.to_owned()));
     }
 
-    /// Notes a check of a row.
+    /// Records the result of a check for a table row.
     fn check(&mut self, row: u8, name: &str, held: Result<(), impl std::fmt::Display>) {
         self.ran.insert((row, name.to_owned()));
         match held {
@@ -103,7 +103,8 @@ pub async fn run(
         }};
     }
     let place = |name: &str| folder.join(name);
-    // Two lanes: most of it is waiting for servers to start.
+    // Run the parts in two concurrent groups, because most of the time is spent waiting for servers
+    // to start.
     let one = async {
         parts! { outcome,
             "services": services_part(programs, &place("services"), plan, &mut outcome);
@@ -140,7 +141,8 @@ pub async fn run(
     Ok(outcome)
 }
 
-/// What is asked of two members that live through all of it.
+/// Runs the checks that share one etcd member and one Engram member, which must survive all of
+/// them.
 async fn services_part(
     programs: &Programs,
     folder: &Path,
@@ -159,7 +161,7 @@ async fn services_part(
     etcd.kill()
 }
 
-/// A fresh member of each kind, ready.
+/// Starts a fresh etcd member and a fresh Engram member, and waits until both are ready.
 async fn pair(programs: &Programs, folder: &Path, flags: &[&str]) -> Result<[Member; 2]> {
     let (theirs, ours) = (folder.join("etcd"), folder.join("engram"));
     let (etcd, engram) = tokio::join!(
@@ -169,7 +171,7 @@ async fn pair(programs: &Programs, folder: &Path, flags: &[&str]) -> Result<[Mem
     Ok([etcd?, engram?])
 }
 
-/// One fresh member, ready.
+/// Starts a fresh member, and waits until it is ready.
 async fn fresh(
     programs: &Programs,
     kind: ServerKind,

@@ -1,4 +1,5 @@
-//! Generates the page of bad input, and tests that every check that the table names exists.
+//! Generates the bad-input documentation page, and tests that every check named in the table
+//! exists.
 //!
 //! Must not know: how a check works.
 
@@ -23,7 +24,7 @@ const SECTIONS: [(u8, &str); 8] = [
     (57, "Peers and the machine"),
 ];
 
-/// The text of `docs/compatibility/bad-input.md`.
+/// Returns the text of `docs/compatibility/bad-input.md`.
 #[must_use]
 pub fn page() -> String {
     let mut page = String::from(HEAD);
@@ -54,7 +55,7 @@ mod tests {
         std::fs::read_to_string(root().join(path)).unwrap_or_default()
     }
 
-    /// The sources of this suite, except the table itself.
+    /// Returns the source code of this suite, except the table itself.
     fn own_sources() -> String {
         let folder = root().join("jepsen-like-tests/harness/src/bad_input");
         let files = std::fs::read_dir(folder).expect("the folder of this file");

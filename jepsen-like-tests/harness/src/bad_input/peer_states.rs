@@ -1,10 +1,10 @@
-//! Row 57, with well-formed input: a complete snapshot that is outdated, of another history, or
-//! ahead of its own leader; and messages that announce a length of one gigabyte.
+//! Bad-input row 57, with well-formed input: a complete snapshot that is outdated, from another
+//! history, or ahead of its own leader; and messages that announce a length of one gigabyte.
 //!
-//! Invariants: the member's pairs stay, and never go back; it serves again, and nothing of what was
-//! sent is left; memory does not grow with what is announced.
+//! Invariants: the member's keys are preserved and never rolled back. The member serves again, and
+//! keeps nothing that was sent. Its memory does not grow with the announced length.
 //!
-//! Must not know: what a snapshot's files say.
+//! Must not know: the content of a snapshot's files.
 
 use std::path::Path;
 use std::time::{Duration, Instant};
@@ -22,14 +22,16 @@ use crate::diff::gateway::frames::decoded;
 use crate::http_client::address;
 use crate::process::{Member, POLL, Programs, ServerKind};
 
-/// What a case may cost.
+/// The maximum memory growth that one case may cause.
 const CASE_BYTES_MAX: u64 = 64 << 20;
 const ANSWER_WITHIN: Duration = Duration::from_secs(10);
-/// A member that heard of another leader waits for it before it stands again.
+/// The time within which the member must serve again. A member that heard from another leader waits
+/// for that leader before it starts an election.
 const SERVES_WITHIN: Duration = Duration::from_secs(20);
 
-/// Name, how far the terms of the snapshot and of its leader are ahead of the member's, the
-/// snapshot's index, and the expected error; `None` if the member skips the snapshot.
+/// The snapshot cases. Each has a name, how far the terms of the snapshot and of its leader are
+/// ahead of the member's term, the snapshot's index, and the expected error (`None` if the member
+/// skips the snapshot).
 const SNAPSHOTS: &[(&str, u64, u64, u64, Option<&str>)] = &[
     (
         "a snapshot of another history",
@@ -49,15 +51,16 @@ const SNAPSHOTS: &[(&str, u64, u64, u64, Option<&str>)] = &[
     ("a snapshot older than what is applied", 0, 1, 2, None),
 ];
 
-/// What an append is announced with.
+/// The message length that an oversized request announces.
 const ANNOUNCED: u32 = 1 << 30;
-/// The path and the expected status; a stream that brings no message ends without an answer.
+/// The gRPC paths that get an oversized message, each with the expected status. A stream that
+/// delivers no message ends without a response.
 const ANNOUNCED_TO: [(&str, &str); 2] =
     [("/engram.peer.Peer/Heartbeat", "11 *1073741824*"), ("/engram.peer.Peer/Append", "0 ")];
 /// How many of the announced bytes are really sent.
 const SENT: usize = 4 << 20;
 
-/// All of them, on one member.
+/// Runs all these cases on one member.
 pub(super) async fn run(
     programs: &Programs,
     folder: &Path,
@@ -92,7 +95,7 @@ struct Piece {
     content: Vec<u8>,
 }
 
-/// What a sender would announce of a stopped member's state.
+/// Returns the files of a stopped member's state that a snapshot sender would transfer.
 fn files(folder: &Path) -> Result<Vec<Piece>> {
     let mut found = Vec::new();
     for entry in std::fs::read_dir(folder)? {
@@ -121,7 +124,7 @@ async fn snapshot(
         size_bytes: file.content.len() as u64,
         crc32c: crc32c(&file.content),
     });
-    // A membership of one voter.
+    // An encoded membership with one voter.
     let membership = Bytes::from_static(b"\x0a\x03\x0a\x01\x01\x12\x02\x08\x01");
     let begin = peer::SnapshotBegin {
         header: Some(stranger.header.clone()),
@@ -155,7 +158,7 @@ async fn snapshot(
         ensure!(began.elapsed() < SERVES_WITHIN, "it does not serve again: {error:#}");
         crate::pause::pause(POLL).await;
     }
-    // A put changes nothing but its own key, whose value it had.
+    // The put only rewrites its own key with the value that it already had.
     guard::after(member, before.with_pairs_of(member).await?, CASE_BYTES_MAX).await?;
     let revision = guard::before(member).await?.revision();
     ensure!(revision > before.revision(), "from revision {} to {revision}", before.revision());
@@ -166,7 +169,8 @@ async fn put_once(member: &Member) -> Result<()> {
     tokio::time::timeout(ANSWER_WITHIN, put(member)).await?
 }
 
-/// Nothing of what was sent is left, nor in the place of what was there.
+/// Checks that the state directory has no leftovers of the sent snapshot, and that the old state
+/// was not replaced.
 fn nothing_left(state: &Path) -> Result<()> {
     let mut names = Vec::new();
     for entry in std::fs::read_dir(state)? {
@@ -177,7 +181,8 @@ fn nothing_left(state: &Path) -> Result<()> {
     Ok(())
 }
 
-/// A message of a gigabyte is refused when it is announced; the little that comes is not kept.
+/// Checks that a message that announces one gigabyte is rejected immediately, and that the bytes
+/// actually sent are not retained.
 async fn announced(member: &Member, path: &str, expected: &str) -> Result<()> {
     let before = guard::before(member).await?;
     let urls = member.arguments().iter();
@@ -208,7 +213,7 @@ async fn announced(member: &Member, path: &str, expected: &str) -> Result<()> {
     guard::after(member, before, CASE_BYTES_MAX).await
 }
 
-/// *Source*: RFC 3720, B.4.
+/// Computes the CRC-32C checksum. *Source*: RFC 3720, B.4.
 fn crc32c(bytes: &[u8]) -> u32 {
     !bytes.iter().fold(!0, |sum: u32, byte| {
         (0..8).fold(sum ^ u32::from(*byte), |sum, _| {

@@ -1,9 +1,9 @@
-//! Requests to the peer port that come from no peer: from another cluster, for another member, with
-//! terms and indexes that can have no successor, above every limit, or with invalid snapshots; and
-//! calls from a member that was removed.
+//! Sends invalid requests to the peer port: from another cluster, for another member, with maximal
+//! terms and indexes, above the size limits, or with invalid snapshots. Also sends requests from a
+//! removed member.
 //!
-//! Invariants: each is refused with the text that is written down; the member keeps its role, its
-//! term and its pairs.
+//! Invariants: each request is rejected with the expected message, and the member keeps its role,
+//! its term and its keys.
 //!
 //! Must not know: how consensus works.
 
@@ -24,13 +24,14 @@ use tonic::transport::Channel;
 use super::{BadInputOutcome, fresh, guard};
 use crate::process::{Member, POLL, Programs, ServerKind, cluster, dial};
 
-/// What a case may cost: less than the largest message.
+/// The maximum memory growth that one case may cause. It is less than the size of the largest
+/// message.
 const CASE_BYTES_MAX: u64 = 64 << 20;
 
-/// A broken transfer is thrown away within this time.
+/// The time within which the member discards a broken snapshot transfer.
 const BUSY_FOR: Duration = Duration::from_secs(10);
 
-/// What is sent.
+/// The kind of invalid peer request to send.
 #[derive(Debug, Clone, Copy)]
 enum Send {
     NoHeader,
@@ -128,7 +129,7 @@ const CASES: &[(&str, Send, &str)] = &[
     ("a proposal of nothing", Send::ProposeNothing, "Aborted: *malformed message: no command"),
 ];
 
-/// All of them.
+/// Runs all peer port cases.
 pub(super) async fn run(
     programs: &Programs,
     folder: &Path,
@@ -159,7 +160,7 @@ async fn one(member: &Member, stranger: &mut Stranger, send: Send, expected: &st
             || "it was taken".to_owned(),
             |status| format!("{:?}: {}", status.code(), status.message()),
         );
-        // What came before it is still being thrown away.
+        // Retry while the member is still discarding the previous snapshot transfer.
         if Instant::now() > deadline || !reply.contains("is being received") {
             break reply;
         }
@@ -171,7 +172,7 @@ async fn one(member: &Member, stranger: &mut Stranger, send: Send, expected: &st
     guard::after(member, before.with_pairs_of(member).await?, CASE_BYTES_MAX).await
 }
 
-/// A member's term, read from a response header.
+/// Returns a member's Raft term, read from a response header.
 pub(super) async fn term(member: &Member) -> Result<u64> {
     let mut kv = KvClient::new(dial(member.client_url()).await?);
     let range = pb::RangeRequest { key: "a".into(), ..Default::default() };
@@ -222,7 +223,7 @@ impl Stranger {
         peer::VoteRequest { header, vote: Some(vote), ..Default::default() }
     }
 
-    /// *Errors*: the refusal.
+    /// Sends an invalid request. *Errors*: the status with which the member rejects it.
     async fn send(&mut self, send: Send) -> Result<(), Status> {
         match send {
             Send::NoHeader
@@ -299,7 +300,7 @@ impl Stranger {
             Send::SnapshotOutside => "../../../../outside",
             _ => "000001.sst",
         };
-        // A membership of one voter.
+        // An encoded membership with one voter.
         let membership = Bytes::from_static(b"\x0a\x03\x0a\x01\x01\x12\x02\x08\x01");
         let begin = peer::SnapshotBegin {
             header: Some(self.header.clone()),
@@ -313,7 +314,7 @@ impl Stranger {
             file: if matches!(send, Send::SnapshotOfNoFile) { 9 } else { 0 },
             offset_bytes: 0,
             data: Bytes::from_static(b"abcd"),
-            // Of `abcd`, by CRC-32C.
+            // The CRC-32C of `abcd`, or a wrong checksum for the altered case.
             crc32c: if matches!(send, Send::SnapshotAltered) { 1 } else { 0x92c8_0a31 },
         };
         let mut parts = Vec::new();
@@ -326,10 +327,11 @@ impl Stranger {
     }
 }
 
-/// Removes one of three members; later requests in its name do not affect the other two.
+/// Removes one of three members, and checks that later requests in its name do not affect the other
+/// two.
 async fn removed_member(programs: &Programs, folder: &Path) -> Result<()> {
     std::fs::create_dir_all(folder)?;
-    // It is removed right after its start.
+    // Disable the reconfiguration check, because the member is removed right after it starts.
     let at_once = ["--strict-reconfig-check=false"];
     let mut members = cluster(programs, ServerKind::Engram, folder, 3, &at_once)?;
     members.iter_mut().try_for_each(Member::start)?;

@@ -1,35 +1,36 @@
-//! The sixty cases: what goes in, what comes out, what stays, and which checks prove it. The first
-//! thirty-four are gRPC's.
+//! The table of the sixty bad-input cases: the input, the expected response, the state that must
+//! not change, and the checks that prove it. The first thirty-four cases are about gRPC.
 //!
-//! Invariants: each number from 1 to 60 has one row; each check that a row names exists, and those
-//! of this suite ran in a whole run.
+//! Invariants: each number from 1 to 60 has one row. Each check that a row names exists, and the
+//! checks of this suite all run in a full run.
 //!
 //! Must not know: how a check works.
 
 use super::services;
 
-/// One of the sixty.
+/// One row of the bad-input table.
 pub(super) struct BadInputRow {
     pub(super) number: u8,
     pub(super) input: &'static str,
-    /// The exact error text and code, or what is served.
+    /// The expected response: the exact error message and code, or the result that is served.
     pub(super) answer: &'static str,
-    /// What must not change, or not grow.
+    /// The state that must not change, or the resource that must not grow.
     pub(super) unchanged: &'static str,
     pub(super) checks: &'static [BadInputCheck],
 }
 
-/// Something that fails when the row does not hold.
+/// A reference to a check that fails if Engram does not behave as the row describes.
 #[derive(Debug, Clone, Copy)]
 #[cfg_attr(not(test), expect(dead_code, reason = "only a test reads the names of other checks"))]
 pub(super) enum BadInputCheck {
-    /// Every case of the row in this suite's table of services.
+    /// All cases with this row's number in the `services` module.
     Services,
     /// A check of this suite, by its name.
     Suite(&'static str),
-    /// A test: its file from the root, its name.
+    /// A Rust test: its file, relative to the repository root, and its name.
     Test(&'static str, &'static str),
-    /// A line of another suite: the suite, the file of its cases, the line or its name.
+    /// A case of another suite: the suite's name, the file with its cases, and the case's text or
+    /// name.
     Case(&'static str, &'static str, &'static str),
 }
 
@@ -45,12 +46,12 @@ pub(super) const fn row(
     BadInputRow { number, input, answer, unchanged, checks }
 }
 
-/// All rows, in order.
+/// Returns all rows in order.
 pub(super) fn all() -> impl Iterator<Item = &'static BadInputRow> {
     GRPC.iter().chain(super::rows_beyond_grpc::ROWS)
 }
 
-/// Number and name of each check of this suite that a row names.
+/// Returns the row number and name of each check of this suite that a row names.
 pub(super) fn of_this_suite() -> Vec<(u8, &'static str)> {
     let mut named = services::names();
     for row in all() {

@@ -1,4 +1,5 @@
-//! HTTP, Kubernetes objects, command lines, files, peers, time and sockets.
+//! The rows of the bad-input table for HTTP, Kubernetes objects, command lines, files, peers, time
+//! and sockets.
 //!
 //! Must not know: how a check works.
 

@@ -1,7 +1,8 @@
-//! Impossible requests to the KV, lease and watch services.
+//! Sends invalid requests to the KV, lease and watch services.
 //!
-//! Invariants: what is expected is written down here and holds for the real etcd too, except for
-//! the cases in [`OURS_ALONE`], which say why; a refused case leaves HashKV and the revision alone.
+//! Invariants: the expected results listed here apply to etcd too, except for the cases in
+//! [`OURS_ALONE`], which give the reason. A rejected request leaves HashKV and the revision
+//! unchanged.
 //!
 //! Must not know: how a server decodes.
 
@@ -22,25 +23,25 @@ use crate::diff::generate::{DiffStep, STREAMS};
 use crate::diff::{DiffPeer, PeerAnswer};
 use crate::process::POLL;
 
-/// Cases that the real etcd answers differently, and why ours is as it is.
+/// The cases to which etcd responds differently, each with the reason for Engram's behavior.
 pub const OURS_ALONE: &[(&str, &str)] = &[(
     "a transaction nested 101 deep",
     "Engram's decoder stops at 100 levels of messages, and each transaction takes two \
          levels. etcd's decoder accepts 10,000.",
 )];
 
-/// What a case must be answered with.
+/// The expected response to a case.
 #[derive(Debug, Clone, Copy)]
 enum ExpectedAnswer {
-    /// This error, word for word; the state stays as it is.
+    /// Exactly this error. The state must not change.
     Error(&'static str),
-    /// An error that ends with these words (the decoder names the whole way down before them).
+    /// An error that ends with this text. The decoder puts the whole field path before it.
     ErrorEnding(&'static str),
-    /// An answer that holds these words.
+    /// A response that contains this text.
     Answer(&'static str),
 }
 
-/// One bad input.
+/// One bad-input request with its expected response.
 struct ServiceCase {
     row: u8,
     name: &'static str,
@@ -83,14 +84,14 @@ pub(super) async fn run(
     watches(etcd, engram, outcome).await
 }
 
-/// Row and name of every case.
+/// Returns the row number and name of every case.
 pub(super) fn names() -> Vec<(u8, &'static str)> {
     let named = cases().into_iter().map(|case| (case.row, case.name));
     let watches = watch_cases().into_iter().map(|(row, name, ..)| (row, name));
     named.chain(watches).chain(LAST.iter().copied()).collect()
 }
 
-/// The cases that are more than one request.
+/// The cases that consist of more than one request.
 const LAST: [(u8, &str); 3] = [
     (19, "a progress request before any watch"),
     (20, "10,000 watches on one stream"),
@@ -117,7 +118,7 @@ async fn run_case(peer: &mut DiffPeer, case: &ServiceCase) -> Result<Option<Stri
     Ok(wrong.map(|expected| format!("expected {expected}, got {}", clip(&text))))
 }
 
-/// The answer as its own type shows it.
+/// Formats a response with the `Debug` output of its message type.
 fn shown(step: &DiffStep, answer: PeerAnswer) -> Result<String> {
     let Some(message) = answer.message else { return Ok(answer.text) };
     Ok(match step {
@@ -133,7 +134,7 @@ fn clip(text: &str) -> &str {
     text.char_indices().nth(300).map_or(text, |(end, _)| &text[..end])
 }
 
-/// The revision and the hash of all pairs.
+/// Returns the revision and the hash of all key-value pairs.
 async fn state(peer: &mut DiffPeer) -> Result<String> {
     Ok(peer.answer(&DiffStep::HashKv(0)).await?.text)
 }
@@ -168,7 +169,7 @@ fn txn_of(operations: Vec<Op>) -> TxnRequest {
     TxnRequest { success: operations.into_iter().map(operation).collect(), ..TxnRequest::default() }
 }
 
-/// A put at the bottom of transactions nested this deep.
+/// Builds transactions nested `depth` levels deep, with a put in the innermost transaction.
 fn nested(depth: usize) -> TxnRequest {
     (1..depth).fold(txn_of(vec![Op::RequestPut(put(b"deep", b"x"))]), |inner, _| {
         txn_of(vec![Op::RequestTxn(inner)])
@@ -207,7 +208,7 @@ fn cases() -> Vec<ServiceCase> {
     cases
 }
 
-/// By how much the length of the id in etcd's logged commands varies.
+/// How much the encoded length of the request ID in etcd's log entries varies.
 const ID_LENGTH_VARIES_BYTES: usize = 1;
 
 type Add<'a> = &'a mut dyn FnMut(u8, &'static str, DiffStep, ExpectedAnswer);
@@ -225,7 +226,7 @@ fn keys_and_sizes(case: Add<'_>) {
     case(3, "range end of one zero byte", DiffStep::Range(range(b"b", b"\0")), Answer("count: 1"));
     case(4, "a key of 64 KiB", DiffStep::Put(put(&[b'k'; 65_536], b"x")), Answer("PutResponse"));
     case(4, "a key of 1.5 MiB", DiffStep::Put(put(&[b'k'; 1_572_864], b"x")), Error(TOO_LARGE));
-    // The limit is on the command as it is logged, with a header whose length is each server's own.
+    // The limit applies to the log entry, whose header length differs between the servers.
     case(
         5,
         "a request near the limit",
@@ -383,8 +384,8 @@ fn watch_cases() -> Vec<WatchCase> {
     ]
 }
 
-/// Rows 17 to 20: what both servers said on their watch streams must be equal, and hold these
-/// words.
+/// Runs rows 17 to 20. The watch streams of both servers must deliver the same messages, which must
+/// contain the expected text.
 async fn watches(
     etcd: &mut DiffPeer,
     engram: &mut DiffPeer,
@@ -414,7 +415,8 @@ async fn watches(
     Ok(())
 }
 
-/// What the two streams delivered, once it is equal and holds the words, or when patience ends.
+/// Returns the messages of both watch streams once they are equal and contain `expected`, or after
+/// a timeout.
 async fn said_by_both(etcd: &DiffPeer, engram: &DiffPeer, expected: &str) -> [String; 2] {
     let deadline = Instant::now() + Duration::from_secs(5);
     let mut lines = [const { Vec::<String>::new() }; 2];
@@ -432,7 +434,8 @@ async fn said_by_both(etcd: &DiffPeer, engram: &DiffPeer, expected: &str) -> [St
     }
 }
 
-/// Row 19: it is not an error, it is answered like etcd answers it, and the stream serves on.
+/// Checks row 19: a progress request before any watch is not an error, is handled as by etcd, and
+/// leaves the stream usable.
 async fn progress_before_any_watch(etcd: &DiffPeer, engram: &DiffPeer) -> Result<Option<String>> {
     let mut said = Vec::new();
     for peer in [etcd, engram] {
@@ -449,7 +452,7 @@ async fn progress_before_any_watch(etcd: &DiffPeer, engram: &DiffPeer) -> Result
     Ok((!right).then(finding))
 }
 
-/// Row 20.
+/// Checks row 20: one stream can create 10,000 watches.
 async fn ten_thousand_watches(engram: &DiffPeer) -> Result<Option<String>> {
     const WATCHES: usize = 10_000;
     let stream = &engram.streams[0];
@@ -466,12 +469,14 @@ async fn ten_thousand_watches(engram: &DiffPeer) -> Result<Option<String>> {
     Ok((created != WATCHES).then(finding))
 }
 
-/// Row 5: the last byte that fits. The limit is on the command as it is logged; etcd's command has
-/// an id whose length varies by a byte, so the two edges may lie that far apart.
+/// Checks row 5 by finding the largest request that each server accepts. The limit applies to the
+/// log entry, and etcd's entry has an ID whose length varies by a byte, so the two results may
+/// differ by that much.
 async fn largest_request(etcd: &mut DiffPeer, engram: &mut DiffPeer) -> Result<Option<String>> {
     let mut edges = Vec::new();
     for peer in [etcd, engram] {
-        // Invariant: `fits` was accepted, `too_large` was refused with etcd's words.
+        // Invariant: a value of size `fits` was accepted, and a value of size `too_large` was
+        // rejected with etcd's message.
         let (mut fits, mut too_large) = (1_572_700, 1_572_865);
         while too_large - fits > 1 {
             let middle = fits + (too_large - fits) / 2;

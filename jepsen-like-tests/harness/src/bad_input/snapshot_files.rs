@@ -1,10 +1,10 @@
-//! Files of snapshots that are cut off, altered, without their checksum, or whose pages go
-//! round in a circle, given to `engram util`.
+//! Gives `engram util` snapshot files that are truncated, altered, lack their checksum, or have a
+//! cycle in their pages.
 //!
-//! Invariants: every file is refused with a clean code and a line that names it, within a bounded
-//! memory, and leaves no directory; the sound file beside them is taken.
+//! Invariants: every damaged file is rejected with a non-zero exit code and a message that names
+//! the file, within bounded memory, and leaves no directory behind. The intact file is accepted.
 //!
-//! Must not know: more of the pages than where a bucket's row is.
+//! Must not know: anything about bbolt's pages except where a bucket's entry is.
 
 use std::path::Path;
 use std::process::Command;
@@ -18,14 +18,14 @@ use super::{BadInputOutcome, BadInputPlan, fresh};
 use crate::process::{Member, Programs, ServerKind, dial};
 
 const PAGE: usize = 4096;
-/// SHA-256 behind the pages.
+/// The size of the SHA-256 checksum that follows the pages.
 const TRAILER: usize = 32;
-/// Memory that is the tool's own, in KiB: no page may make it take more.
+/// The limit on the tool's data segment, in KiB. No damaged page may make the tool use more.
 const DATA_KIB_MAX: u64 = 600 * 1024;
-/// Places that are cut or altered, for each unit of the plan's scale.
+/// The number of positions at which the file is truncated or altered, per unit of the plan's scale.
 const PLACES: usize = 12;
 
-/// Snapshots of both servers, damaged in every way.
+/// Runs all cases on a snapshot from etcd and a snapshot from Engram.
 pub(super) async fn run(
     programs: &Programs,
     folder: &Path,
@@ -68,7 +68,7 @@ pub(super) async fn run(
     Ok(())
 }
 
-/// Some history, and a snapshot of it.
+/// Writes some keys, and returns a snapshot of the member.
 async fn saved(member: &Member) -> Result<Vec<u8>> {
     let channel = dial(member.client_url()).await?;
     let mut kv = KvClient::new(channel.clone());
@@ -86,11 +86,12 @@ async fn saved(member: &Member) -> Result<Vec<u8>> {
     Ok(file)
 }
 
-/// The file with every bucket's root set to the page that holds the buckets.
+/// Returns the file with every bucket's root set to the page that holds the buckets, which forms a
+/// cycle.
 ///
-/// *Source*: bbolt's pages: a meta page has its root behind magic, version, page size and flags; a
-/// leaf has rows of flags, position, key's and value's length; a bucket's value begins with its
-/// root.
+/// *Source*: bbolt's page format. In a meta page, the root follows the magic, version, page size
+/// and flags. A leaf has entries of flags, position, key length and value length. A bucket's value
+/// begins with its root.
 fn circular(pages: &[u8]) -> Result<Vec<u8>> {
     let mut file = pages.to_vec();
     let number = |file: &[u8], at: usize, bytes: usize| -> Result<usize> {
@@ -112,14 +113,15 @@ fn circular(pages: &[u8]) -> Result<Vec<u8>> {
     Ok(file)
 }
 
-/// `engram util`, in a folder.
+/// Runs `engram util` in a folder.
 struct Tool<'a> {
     programs: &'a Programs,
     folder: &'a Path,
 }
 
 impl Tool<'_> {
-    /// Code and words of a restore of these bytes.
+    /// Restores a snapshot with this content, and returns the exit code and the standard error
+    /// output.
     fn restore(&self, bytes: &[u8], flags: &[&str]) -> Result<(Option<i32>, String)> {
         let (file, data) = (self.folder.join("given.db"), self.folder.join("restored"));
         std::fs::write(&file, bytes)?;
@@ -143,7 +145,8 @@ impl Tool<'_> {
         Ok((output.status.code(), printed))
     }
 
-    /// Both tools refuse, in the same words, and leave what is there.
+    /// Checks that etcdutl and Engram both reject a non-empty data directory with the same message,
+    /// and leave it untouched.
     fn restore_onto_files(&self, bytes: &[u8]) -> Result<()> {
         let (file, data) = (self.folder.join("sound.db"), self.folder.join("full"));
         std::fs::write(&file, bytes)?;

@@ -1,10 +1,10 @@
-//! Rows 49, 59 and 60 on living members: certificates that do not fit, thousands of short TLS
-//! connections, and no file descriptors left.
+//! Bad-input rows 49, 59 and 60 on running members: mismatched certificates, thousands of short TLS
+//! connections, and file descriptor exhaustion.
 //!
-//! Invariants: another client is served meanwhile, or at the latest when the connections are gone;
-//! files and memory are released.
+//! Invariants: another client is served in the meantime, or at the latest when the connections are
+//! closed. File descriptors and memory are released.
 //!
-//! Must not know: how the server lets connections in.
+//! Must not know: how the server accepts connections.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -23,22 +23,22 @@ use tokio_rustls::TlsConnector;
 use super::{BadInputOutcome, BadInputPlan, guard};
 use crate::process::{Member, POLL, Programs, ServerKind, cluster, dial, free_ports};
 
-/// How long short connections are made, for each unit of the plan's scale.
+/// How long short connections are opened, per unit of the plan's scale.
 const SHORT_FOR: Duration = Duration::from_millis(1500);
-/// At a time.
+/// The number of concurrent short connections.
 const SHORT_AT_A_TIME: usize = 32;
-/// Fewer than this in a second would be no load.
+/// The minimum rate of connections for the test to count as load.
 const SHORT_PER_SECOND_MIN: u64 = 20;
 const GROWTH_BYTES_MAX: u64 = 64 << 20;
 /// The member's limit of open files.
 const FILES: u64 = 256;
-/// Puts of a megabyte.
+/// The number of puts, each of one megabyte.
 const PUTS: u8 = 140;
-/// How long to wait for something that takes the member a moment.
+/// The timeout for operations that should take the member only a moment.
 const PATIENCE: Duration = Duration::from_secs(20);
 const READ_WITHIN: Duration = Duration::from_secs(3);
 
-/// All of them, each on a member of its own.
+/// Runs all socket cases, each on its own member.
 pub(super) async fn run(
     programs: &Programs,
     folder: &Path,
@@ -57,7 +57,8 @@ pub(super) async fn run(
     Ok(())
 }
 
-/// A certificate that signs itself, in files, and a client's rules that believe it alone.
+/// Writes a self-signed certificate and its key to files. Returns the server flags for them, and a
+/// client configuration that trusts only this certificate.
 fn certificate(folder: &Path) -> Result<(Vec<String>, Arc<rustls::ClientConfig>)> {
     let key = KeyPair::generate()?;
     let params = CertificateParams::new(vec!["127.0.0.1".to_owned()])?;
@@ -122,7 +123,7 @@ async fn short_connections(programs: &Programs, folder: &Path, plan: &BadInputPl
     guard::after(&member, before, GROWTH_BYTES_MAX).await
 }
 
-/// How many files a member has open.
+/// Returns the number of files that a member has open.
 fn open_files(member: &Member) -> usize {
     let folder = member.pid().map(|pid| format!("/proc/{pid}/fd"));
     folder.and_then(|folder| std::fs::read_dir(folder).ok()).map_or(0, Iterator::count)
@@ -145,8 +146,8 @@ enum Port {
     Peer,
 }
 
-/// A member with a low file limit gets more connections than it can accept, while a client writes.
-/// When the connections are gone, it serves as before.
+/// Opens more connections than a member with a low file limit can accept, while a client writes.
+/// Once the connections are closed, the member must serve as before.
 async fn without_files(programs: &Programs, folder: &Path, whose: Port) -> Result<()> {
     std::fs::create_dir_all(folder)?;
     let member = &cluster(programs, ServerKind::Engram, folder, 1, &[])?[0];
@@ -169,14 +170,14 @@ async fn without_files(programs: &Programs, folder: &Path, whose: Port) -> Resul
     let mut open = Vec::new();
     for _ in 0..2 * FILES {
         let connecting = TcpStream::connect(("127.0.0.1", port));
-        // The kernel holds some; more are not answered.
+        // The kernel queues some connections in the backlog; further attempts time out.
         match tokio::time::timeout(Duration::from_millis(200), connecting).await {
             Ok(Ok(stream)) => open.push(stream),
             Ok(Err(_)) | Err(_) => break,
         }
     }
     ensure!(open.len() as u64 > FILES, "only {} connections were made", open.len());
-    // Enough for new files of the log and of the state.
+    // Write enough data that the log and the state need new files.
     for number in 0..PUTS {
         let value = vec![number; 1 << 20].into();
         let put = pb::PutRequest { key: "a".into(), value, ..Default::default() };

@@ -1,8 +1,8 @@
-//! Command lines, files and directories that no member can start with, given to both
-//! servers.
+//! Starts etcd and Engram with invalid command lines, files and directories.
 //!
-//! Invariants: a refused start ends by itself with the code and the one line that are written down,
-//! and leaves no data directory, or the one it found as it was; what starts is asked for a read.
+//! Invariants: a rejected start exits by itself with the expected code and one error line, and
+//! neither creates a data directory nor changes an existing one. A server that does start must
+//! serve a read.
 //!
 //! Must not know: how a server reads its configuration.
 
@@ -18,21 +18,21 @@ use super::BadInputOutcome;
 use super::start_cases::{CASES, ExpectedStart, StartCase, StartSetup, TOOLS, prepare};
 use crate::process::{POLL, Programs, ServerKind, answers, free_ports};
 
-/// A start is decided within this time.
+/// The time within which a server must either exit or serve.
 const DECIDED_WITHIN: Duration = Duration::from_secs(30);
-/// What a start may take of memory that is its own, in KiB: a configuration file of a gigabyte must
-/// not be read whole.
+/// The limit on a starting server's data segment, in KiB. It proves that a one-gigabyte
+/// configuration file is not read whole.
 const DATA_KIB_MAX: u64 = 900 * 1024;
 
 /// The outcome of a start.
 #[derive(Debug, PartialEq, Eq)]
 enum StartOutcome {
-    /// The exit code and the reason.
+    /// The server exited with this code and error message.
     Refused(i32, String),
     Serves,
 }
 
-/// All cases on both servers, and the tools' on both tools.
+/// Runs all start cases on both servers, and the offline tool cases on both tools.
 pub(super) async fn run(
     programs: &Programs,
     folder: &Path,
@@ -56,7 +56,7 @@ pub(super) async fn run(
     Ok(())
 }
 
-/// Why what a case finds cannot be made here.
+/// Returns the reason why a case's setup is impossible on this machine, if any.
 fn cannot(prepared: StartSetup) -> Option<String> {
     let StartSetup::ReadOnly = prepared else { return None };
     let tried = Command::new("unshare").args(["--mount", "mount", "--bind", "/", "/"]).output();
@@ -111,7 +111,7 @@ fn agree(side: &str, end: &StartOutcome, code: i32, text: &str) -> Result<()> {
     }
 }
 
-/// Where one server is started.
+/// The folder and ports with which one server is started.
 struct StartSite {
     kind: ServerKind,
     folder: PathBuf,
@@ -119,7 +119,7 @@ struct StartSite {
 }
 
 impl StartSite {
-    /// A word of a case with this place's folder and URLs.
+    /// Replaces the placeholders in a case's text with this server's folder and URLs.
     fn filled(&self, word: &str) -> String {
         let folder = self.folder.display().to_string();
         word.replace("{dir}", &folder)
@@ -127,8 +127,8 @@ impl StartSite {
             .replace("{peer}", &format!("http://127.0.0.1:{}", self.ports[1]))
     }
 
-    /// What keeps a server from writing where it must not: also one of root, who may write
-    /// anywhere.
+    /// Returns a wrapper command that prevents the server from writing to its data directory if the
+    /// case requires that, even when it runs as root.
     fn confined(&self, prepared: StartSetup) -> Command {
         let data = self.folder.join("data").display().to_string();
         match prepared {
@@ -152,7 +152,7 @@ impl StartSite {
 
     fn command(&self, programs: &Programs, case: &StartCase) -> Command {
         let mut command = self.confined(case.prepared);
-        // The shell lowers the limits of the server alone.
+        // Use a shell, so that the limits apply only to the server.
         command.arg("sh");
         let limits = format!("ulimit -d {DATA_KIB_MAX}; exec \"$0\" \"$@\"");
         match self.kind {
@@ -170,7 +170,8 @@ impl StartSite {
             "--initial-advertise-peer-urls={peer}",
             "--initial-cluster=a={peer}",
         ]);
-        // A configuration file stands alone; and what a case gives replaces the usual.
+        // A configuration file replaces all default flags, and a case's flag replaces the default
+        // flag of the same name.
         let alone = case.words.iter().any(|word| word.starts_with("--config-file"));
         let given = |word: &str| {
             let flag = word.split('=').next().unwrap_or_default();
@@ -195,7 +196,7 @@ impl StartSite {
                 ensure!(!output.contains("panicked"), "a panic: {output}");
                 let code = status.code().with_context(|| format!("{status}"))?;
                 if self.kind == ServerKind::Engram {
-                    // A directory in which no member lives yet is no harm.
+                    // Ignore empty directories and lock files, which contain no member data.
                     let mut after = listing(&data);
                     after.retain(|path, bytes| {
                         let bare = ["LOCK", "member", "raft", "snapshots"]
@@ -218,7 +219,8 @@ impl StartSite {
     }
 }
 
-/// Why a server ended: the error of etcd's fatal or else last line, or the line on standard error.
+/// Returns the reason why a server exited. For etcd, this is the error in its fatal or last log
+/// line; for Engram, its error line on standard error.
 fn reason(output: &str, kind: ServerKind) -> String {
     if kind == ServerKind::Engram {
         let lines: Vec<_> =
@@ -239,7 +241,7 @@ fn reason(output: &str, kind: ServerKind) -> String {
     message.unwrap_or_else(|| output.lines().next().unwrap_or_default().to_owned())
 }
 
-/// Names and lengths of all files under a directory.
+/// Returns the paths and sizes of all files under a directory.
 fn listing(top: &Path) -> BTreeMap<PathBuf, u64> {
     let mut found = BTreeMap::new();
     let mut folders = vec![top.to_owned()];
@@ -257,7 +259,8 @@ fn listing(top: &Path) -> BTreeMap<PathBuf, u64> {
     found
 }
 
-/// A line of the offline tools on both: etcdutl, and `engram util`.
+/// Runs one command line with both offline tools, etcdutl and `engram util`, and checks that both
+/// fail.
 fn tools(programs: &Programs, folder: &Path, words: &[&str], code: i32, text: &str) -> Result<()> {
     let etcdutl = programs.peer("etcdutl");
     for (side, program, first) in

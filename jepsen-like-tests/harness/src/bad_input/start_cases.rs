@@ -1,9 +1,9 @@
-//! The starts of rows 46 to 51: words, files, and what each must end with.
+//! The start cases of bad-input rows 46 to 51: arguments, files, and expected outcomes.
 //!
 //! `{dir}`, `{client}` and `{peer}` stand for the folder and the URLs of the server that is
 //! started.
 //!
-//! Must not know: how they are compared.
+//! Must not know: how the outcomes are compared.
 
 use std::os::unix::fs::PermissionsExt;
 use std::path::Path;
@@ -11,44 +11,44 @@ use std::path::Path;
 use anyhow::{Context as _, Result};
 use rcgen::{CertificateParams, KeyPair};
 
-/// One start.
+/// One attempt to start a server, with its expected outcome.
 pub(super) struct StartCase {
     pub(super) row: u8,
     pub(super) name: &'static str,
-    /// Flags beside the usual ones, or in their place.
+    /// The flags that are added to the default flags, or replace them.
     pub(super) words: &'static [&'static str],
     pub(super) environment: &'static [(&'static str, &'static str)],
     pub(super) prepared: StartSetup,
     pub(super) expected: ExpectedStart,
 }
 
-/// What a start must come to. The text is a part of the reason; a reason has one line.
+/// The expected outcome of a start. The text is a substring of the one-line error message.
 #[derive(Debug, Clone, Copy)]
 pub(super) enum ExpectedStart {
-    /// Both servers end with this code and reason.
+    /// Both servers exit with this code and message.
     Both(i32, &'static str),
-    /// Engram does; the real etcd does not: see [`ANSWERED_ANOTHER_WAY`], or it says the same in
-    /// the words of its own language.
+    /// Only Engram is checked for this code and message. etcd behaves differently (see
+    /// [`ANSWERED_ANOTHER_WAY`]), or reports the same error with a Go-specific message.
     Ours(i32, &'static str),
     /// Engram serves.
     Served,
 }
 
-/// What is there before.
+/// The files that exist before the server starts.
 #[derive(Debug, Clone, Copy)]
 pub(super) enum StartSetup {
     Nothing,
-    /// `etcd.yaml`.
+    /// A file `etcd.yaml` with this content.
     Yaml(&'static [u8]),
-    /// `etcd.yaml` of a gigabyte, without taking the room.
+    /// A sparse `etcd.yaml` of one gigabyte.
     LargeYaml,
     /// A file where the data directory should be.
     File,
-    /// A link that leads nowhere.
+    /// A dangling symbolic link in place of the data directory.
     DanglingLink,
-    /// A link to a directory elsewhere.
+    /// A symbolic link to another directory in place of the data directory.
     Link,
-    /// A directory that an etcd lived in.
+    /// A data directory that etcd created.
     EtcdsData,
     /// Certificates and keys.
     Certificates,
@@ -58,7 +58,8 @@ pub(super) enum StartSetup {
     ReadOnly,
 }
 
-/// Where Engram answers another way than etcd at a start, and why.
+/// The start cases in which Engram behaves differently from etcd, each with a description of the
+/// difference.
 pub const ANSWERED_ANOTHER_WAY: &[(&str, &str)] = &[
     ("a negative duration", "Engram does not start. etcd accepts the value."),
     (
@@ -473,7 +474,8 @@ pub(super) const CASES: &[StartCase] = &[
     ),
 ];
 
-/// Row, name, words, code of etcdutl, a part of what both tools say.
+/// An offline tool case: row number, name, arguments, etcdutl's exit code, and a substring of both
+/// tools' error output.
 type Tool = (u8, &'static str, &'static [&'static str], i32, &'static str);
 
 pub(super) const TOOLS: &[Tool] = &[
@@ -509,7 +511,7 @@ pub(super) const TOOLS: &[Tool] = &[
     (51, "a status of what is no snapshot", &["snapshot", "status", "a file.db"], 1, ""),
 ];
 
-/// Makes what a case finds.
+/// Creates the files that a case needs.
 pub(super) fn prepare(case: &StartCase, folder: &Path) -> Result<()> {
     let data = folder.join("data");
     match case.prepared {
@@ -539,7 +541,7 @@ pub(super) fn prepare(case: &StartCase, folder: &Path) -> Result<()> {
     Ok(())
 }
 
-/// Two certificates that sign themselves, and their keys.
+/// Writes two self-signed certificates and their keys.
 fn certificates(folder: &Path) -> Result<()> {
     for name in ["one", "two"] {
         let key = KeyPair::generate()?;

@@ -1,8 +1,8 @@
-//! Tokens that are malformed, from another cluster, prefixed, expired, unsigned, signed with
-//! another key, or for no user. Covers simple tokens and JWTs, on both servers.
+//! Sends tokens that are malformed, from another cluster, prefixed, expired, unsigned, signed with
+//! another key, or for no user. Covers simple tokens and JWTs, on etcd and Engram.
 //!
-//! Invariants: a read with such a token is answered with the same code and text by both;
-//! afterwards a valid token still reads.
+//! Invariants: both servers respond to a read with such a token with the same code and message, and
+//! a valid token still works afterwards.
 //!
 //! Must not know: how a server checks a token.
 
@@ -28,18 +28,18 @@ const PASSWORD: &str = "a password";
 const EMPTY: &str = "InvalidArgument: etcdserver: user name is empty";
 const INVALID: &str = "Unauthenticated: etcdserver: invalid auth token";
 
-/// How a JWT is made wrong.
+/// How a test token is constructed.
 #[derive(Debug, Clone, Copy)]
 enum Wrong {
-    /// Signed, with these claims; `{exp}` stands for a time to come.
+    /// A correctly signed JWT with these claims. `{exp}` stands for a time in the future.
     Claims(&'static str),
-    /// With this header and an empty signature.
+    /// A JWT with this header and an empty signature.
     Unsigned(&'static str),
-    /// Signed with another key.
+    /// A JWT signed with another key.
     OtherKey,
-    /// As it is.
+    /// This literal text.
     Text(&'static str),
-    /// A sound one behind these words.
+    /// A valid token with this prefix.
     Behind(&'static str),
 }
 
@@ -91,7 +91,7 @@ const SIMPLE: &[(&str, Wrong, &str)] = &[
     ("a sound token behind other words", Wrong::Behind("Basic "), INVALID),
 ];
 
-/// All of them, on two pairs of members.
+/// Runs all token cases on two pairs of members: one pair with JWTs and one with simple tokens.
 pub(super) async fn run(
     programs: &Programs,
     folder: &Path,
@@ -147,7 +147,7 @@ struct Guest {
 }
 
 impl Guest {
-    /// Makes root and switches authentication on.
+    /// Creates the root user and enables authentication.
     async fn switch_on(member: &Member) -> Result<Self> {
         let channel = dial(member.client_url()).await?;
         let mut auth = AuthClient::new(channel.clone());
@@ -189,7 +189,7 @@ impl Guest {
         Ok(claims.replace("{revision}", &self.auth_revision.to_string()))
     }
 
-    /// A JWT with these claims and a true signature.
+    /// Returns a JWT with these claims and a valid signature for `secret`.
     fn signed(&self, claims: &str, secret: &str) -> Result<String> {
         let head = base64url(b"{\"alg\":\"HS256\",\"typ\":\"JWT\"}");
         let text = format!("{head}.{}", base64url(self.filled(claims)?.as_bytes()));
@@ -220,7 +220,7 @@ impl Guest {
     }
 }
 
-/// Base64 as URLs have it, without filling.
+/// Encodes bytes as URL-safe base64 without padding.
 fn base64url(bytes: &[u8]) -> String {
     base64(bytes, true).trim_end_matches('=').to_owned()
 }

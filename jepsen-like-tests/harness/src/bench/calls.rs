@@ -1,4 +1,5 @@
-//! Closed loops of single calls: how many a second, and for how much of the server's CPU time.
+//! Benchmarks single calls in closed loops: the calls per second, and the server's CPU time per
+//! call.
 //!
 //! Must not know: what a store holds.
 
@@ -9,14 +10,14 @@ use super::pair::{ClusterPair, PerServer};
 use super::table::{BenchRow, Goal};
 use super::{Bench, BenchPlan, floor};
 
-/// One load and its two rows.
+/// One workload and its two result rows, for throughput and for CPU time.
 struct BenchCall {
     workload: &'static str,
     clients: usize,
     connections: usize,
     rate: BenchRow,
     cpu: BenchRow,
-    /// Whether the server of the floor answers it.
+    /// Whether the no-op baseline server (`floor`) supports this workload.
     has_floor: bool,
 }
 
@@ -64,12 +65,13 @@ const THREE: &[BenchCall] = &[
     call!("get", 64 on 9, "three members: get, 64 clients", 1.5, 1.0, floor: false),
 ];
 
-/// One member of each server.
+/// Measures single-member clusters of etcd and Engram.
 pub(super) async fn alone(bench: &mut Bench<'_>) -> Result<()> {
     measure(bench, ALONE, 1).await
 }
 
-/// Three members of each, which share the machine; clients are spread over them.
+/// Measures three-member clusters of etcd and Engram. The members share the machine, and the
+/// clients are spread over them.
 pub(super) async fn three_members(bench: &mut Bench<'_>) -> Result<()> {
     measure(bench, THREE, 3).await
 }

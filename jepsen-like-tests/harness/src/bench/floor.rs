@@ -1,6 +1,7 @@
-//! The cheapest server that speaks gRPC: it reads each request and answers with an empty message.
+//! A no-op gRPC server that serves as the benchmark baseline: it reads each request and returns an
+//! empty message.
 //!
-//! What a real server can do with the same client on the same machine is bounded by it.
+//! No real server can be faster with the same client on the same machine.
 //!
 //! Must not know: any data.
 
@@ -53,14 +54,14 @@ impl Kv for EmptyAnswers {
     }
 }
 
-/// Serves on a port of the loopback until the process ends.
+/// Serves on a loopback port until the process exits.
 pub async fn serve(port: u16) -> Result<()> {
     let address = SocketAddr::from(([127, 0, 0, 1], port));
     let mut server = tonic::transport::Server::builder().tcp_nodelay(true);
     Ok(server.add_service(KvServer::new(EmptyAnswers)).serve(address).await?)
 }
 
-/// Starts it as a process of its own, with its log in `folder`.
+/// Starts the baseline server as a separate process, with its log in `folder`.
 pub(super) async fn start(folder: &Path) -> Result<Member> {
     let port = free_ports(1)?.pop().context("a free port")?;
     let program = std::env::current_exe()?;

@@ -1,6 +1,6 @@
-//! Small reads while other clients read 80 MB at a time.
+//! Measures the latency of small reads while other clients read 80 MB at a time.
 //!
-//! Must not know: how a server orders its answers.
+//! Must not know: how a server orders its responses.
 
 use anyhow::Result;
 
@@ -42,7 +42,7 @@ pub(super) async fn measure(bench: &mut Bench<'_>) -> Result<()> {
         keys: bench.plan.few_keys(),
         more: &[],
     };
-    // Small reads of `asked` while `members` send large answers.
+    // Measures the p99 latency of small reads from `asked` while `members` send large responses.
     let p99_ms = |members: &[Member], asked: &[Member]| {
         let _background = large.start(programs, members)?;
         anyhow::Ok(small.run(programs, asked)?.p99_us as f64 / 1e3)
@@ -51,7 +51,8 @@ pub(super) async fn measure(bench: &mut Bench<'_>) -> Result<()> {
     let (mut windows, mut of_floor) = (PerServer::default(), Vec::new());
     for _ in 0..bench.plan.rounds.max(1) {
         windows.extend(pair.alternate(1, async |members| p99_ms(members, members)).await?);
-        // The large answers take most of the machine: what they leave lets no server be faster.
+        // The large responses use most of the machine. The no-op server under the same load shows
+        // the best latency that any server could reach.
         of_floor.push(p99_ms(pair.engram(), &floor)?);
     }
     bench.add_beside(&GET, windows, of_floor);

@@ -1,6 +1,7 @@
-//! One window of load from `engram bench`, a process of its own: a client's cost is no server's.
+//! Generates one measurement window of load with `engram bench`. It runs as a separate process, so
+//! that the client's cost is not attributed to a server.
 //!
-//! Must not know: which server is loaded, and what a figure is good for.
+//! Must not know: which server is under load, and how the measurements are used.
 
 use std::process::{Child, Command, Stdio};
 
@@ -9,23 +10,23 @@ use serde::Deserialize;
 
 use crate::process::{Member, Programs};
 
-/// What the clients do.
+/// The workload and client settings for a run of `engram bench`.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct BenchLoad {
     pub(super) workload: &'static str,
     pub(super) clients: usize,
     pub(super) connections: usize,
-    /// Length of the window.
+    /// The length of the measurement window.
     pub(super) seconds: f64,
-    /// Whether the first moments of the window are left out.
+    /// Whether the start of the window is a warm-up that is not measured.
     pub(super) warms_up: bool,
-    /// Different keys.
+    /// The number of distinct keys.
     pub(super) keys: u64,
-    /// Further arguments.
+    /// Additional arguments for `engram bench`.
     pub(super) more: &'static [&'static str],
 }
 
-/// What the client program prints; see `engram bench --json`.
+/// The results that `engram bench --json` prints.
 #[derive(Debug, Clone, Deserialize)]
 pub(super) struct LoadReport {
     pub(super) operations: u64,
@@ -39,9 +40,9 @@ pub(super) struct LoadReport {
 }
 
 impl BenchLoad {
-    /// Runs one window against all these members; their CPU time is counted together.
+    /// Runs one measurement window against these members, whose CPU time is summed.
     ///
-    /// *Errors*: one request failed, or none succeeded.
+    /// *Errors*: any request failed, or none succeeded.
     pub(super) fn run(&self, programs: &Programs, members: &[Member]) -> Result<LoadReport> {
         let output = self.command(programs, members).output().context("starting the load")?;
         let text = String::from_utf8_lossy(&output.stderr);
@@ -55,7 +56,7 @@ impl BenchLoad {
         Ok(report)
     }
 
-    /// Starts a load that goes on until the value is dropped.
+    /// Starts a background load that runs until the returned value is dropped.
     pub(super) fn start(&self, programs: &Programs, members: &[Member]) -> Result<RunningLoad> {
         let mut command = self.command(programs, members);
         command.stdout(Stdio::null()).stderr(Stdio::null());
@@ -82,12 +83,12 @@ impl BenchLoad {
     }
 }
 
-/// A load in the background; it ends with this value.
+/// A load running in the background. Dropping this value stops it.
 pub(super) struct RunningLoad(Child);
 
 impl Drop for RunningLoad {
     fn drop(&mut self) {
-        // It may have ended by itself.
+        // Ignore errors, because the process may already have exited.
         drop(self.0.kill());
         drop(self.0.wait());
     }

@@ -1,6 +1,7 @@
-//! Stores with many keys and with much history: memory, pages, lists, restarts, snapshots.
+//! Benchmarks stores with many keys or a long history: memory, paginated and full lists, restarts
+//! and snapshots.
 //!
-//! Must not know: how a server keeps its keys.
+//! Must not know: how a server stores its keys.
 
 use std::path::Path;
 use std::process::Command;
@@ -29,7 +30,7 @@ const SNAPSHOT: BenchRow =
 const RESTART: BenchRow =
     BenchRow { name: "restart of a large store", unit: "s", goal: Goal::AtMost(0.33) };
 
-/// Memory after each key was overwritten one and a half times.
+/// Measures memory after each key was overwritten one and a half times on average.
 pub(super) async fn overwritten(bench: &mut Bench<'_>) -> Result<()> {
     if !bench.wants(&[&OVERWRITTEN]) {
         return Ok(());
@@ -45,7 +46,7 @@ pub(super) async fn overwritten(bench: &mut Bench<'_>) -> Result<()> {
     Ok(())
 }
 
-/// All rows of a large store.
+/// Runs all benchmarks of a large store.
 pub(super) async fn large(bench: &mut Bench<'_>) -> Result<()> {
     let rows = [&MEMORY, &PAGE, &LIST, &LIST_MEMORY, &SNAPSHOT, &RESTART];
     if !bench.wants(&rows) {
@@ -63,7 +64,7 @@ pub(super) async fn large(bench: &mut Bench<'_>) -> Result<()> {
         bench.add(&PAGE, windows.map(|window| window.p50_us as f64 / 1e3));
     }
     if bench.wants(&[&LIST, &LIST_MEMORY]) {
-        // The slower server must end some lists in it.
+        // The window must be long enough for the slower server to complete some lists.
         let load = one_client("list", plan.seconds + plan.keys as f64 / 50e3, plan.keys);
         let windows = pair.alternate(plan.rounds, async |members| {
             forget_peak(&members[0])?;
@@ -96,13 +97,13 @@ fn mebibytes(bytes: u64) -> f64 {
     bytes as f64 / f64::from(1 << 20)
 }
 
-/// Lets the peak of resident memory begin again (proc(5), `clear_refs`).
+/// Resets the member's peak resident memory (proc(5), `clear_refs`).
 fn forget_peak(member: &Member) -> Result<()> {
     let pid = member.pid().context("the member does not run")?;
     std::fs::write(format!("/proc/{pid}/clear_refs"), "5").context("its /proc/PID/clear_refs")
 }
 
-/// The peak of resident memory in MiB.
+/// Returns the member's peak resident memory in MiB.
 fn peak(member: &Member) -> Result<f64> {
     let pid = member.pid().context("the member does not run")?;
     let text = std::fs::read_to_string(format!("/proc/{pid}/status"))?;
@@ -125,7 +126,8 @@ fn save_snapshot(programs: &Programs, member: &Member, file: &Path) -> Result<f6
     Ok(seconds)
 }
 
-/// From the start after a kill to the first linearizable answer.
+/// Kills and restarts the member. Returns the seconds from the start to the first linearizable
+/// response.
 async fn restart(member: &mut Member) -> Result<f64> {
     member.kill()?;
     let started = Instant::now();

@@ -1,10 +1,11 @@
-//! The benchmark beside the real etcd: windows of both servers take turns in one run.
+//! Benchmarks Engram against etcd, alternating measurement windows between the two servers in one
+//! run.
 //!
-//! The same client program loads both, as a process of its own. Both sync each commit; etcd runs
-//! with its default flags, except for the quota.
+//! The same client program, a separate process, generates the load for both. Both servers sync each
+//! commit; etcd runs with its default flags, except for the quota.
 //!
-//! Invariants: both servers run while either is loaded, so that both pay for the other's rest;
-//! a row that is not wanted costs no time.
+//! Invariants: both servers keep running while either is under load, so each bears the other's idle
+//! cost. A benchmark that is not selected takes no time.
 //!
 //! Must not know: how either server works.
 
@@ -27,18 +28,18 @@ pub use table::{BenchRow, Goal, MeasuredRow};
 use crate::process::Programs;
 use pair::PerServer;
 
-/// How long, how much and what.
+/// The duration, size and selection of a benchmark run.
 #[derive(Debug, Clone)]
 pub struct BenchPlan {
     /// Length of each window in seconds.
     pub seconds: f64,
-    /// Windows of each server.
+    /// The number of measurement windows for each server.
     pub rounds: usize,
-    /// Keys of a large store; the others have a tenth.
+    /// The number of keys in a large store. The other benchmarks use a tenth of this number.
     pub keys: u64,
-    /// How long a server must have written nothing to count as at rest, in seconds.
+    /// How long a server must have written nothing to count as idle, in seconds.
     pub rest_seconds: f64,
-    /// Only rows whose names have these words.
+    /// If set, only the result rows whose names contain these words are measured.
     pub rows: Option<String>,
 }
 
@@ -49,13 +50,13 @@ impl BenchPlan {
         words.split_whitespace().all(|word| name.contains(word.trim_matches(',')))
     }
 
-    /// Keys of a store that is not large.
+    /// Returns the number of keys for the benchmarks that do not need a large store.
     fn few_keys(&self) -> u64 {
         (self.keys / 10).max(1)
     }
 }
 
-/// What a section measures with, and the rows measured so far.
+/// The settings of a benchmark run, and the result rows measured so far.
 struct Bench<'a> {
     programs: &'a Programs,
     folder: &'a Path,
@@ -68,12 +69,13 @@ impl Bench<'_> {
         rows.iter().any(|row| self.plan.wants(row))
     }
 
-    /// Prints the row, if it is wanted.
+    /// Records and prints a result row, if it is selected.
     fn add(&mut self, row: &'static BenchRow, figures: PerServer<Vec<f64>>) {
         self.add_beside(row, figures, Vec::new());
     }
 
-    /// As [`Bench::add`], beside what the cheapest server does.
+    /// Records a result row like [`Bench::add`], together with the results of the no-op baseline
+    /// server.
     fn add_beside(
         &mut self,
         row: &'static BenchRow,
@@ -88,9 +90,9 @@ impl Bench<'_> {
     }
 }
 
-/// Runs all wanted rows in `folder` and prints the table as it grows.
+/// Runs all selected benchmarks in `folder`, and prints each result row as it is measured.
 ///
-/// *Errors*: a server does not start, a request fails, or no row has the wanted name.
+/// *Errors*: a server does not start, a request fails, or no row matches the selection.
 pub async fn run(programs: &Programs, folder: &Path, plan: &BenchPlan) -> Result<Vec<MeasuredRow>> {
     let cores = std::thread::available_parallelism()?;
     println!(

@@ -1,4 +1,4 @@
-//! The same cluster of both servers, measured in turns.
+//! Equal clusters of etcd and Engram, which are measured alternately.
 //!
 //! Must not know: what is measured.
 
@@ -9,10 +9,10 @@ use anyhow::Result;
 use super::load::{BenchLoad, LoadReport};
 use crate::process::{self, Member, Programs, ServerKind};
 
-/// etcd's default quota is below what a million keys need.
+/// The flag that raises the storage quota, because etcd's default is too small for a million keys.
 const QUOTA: &str = "--quota-backend-bytes=8589934592";
 
-/// Something of each server.
+/// A pair of values, one for etcd and one for Engram.
 #[derive(Debug, Clone, Default)]
 pub(super) struct PerServer<T> {
     pub(super) etcd: T,
@@ -20,27 +20,27 @@ pub(super) struct PerServer<T> {
 }
 
 impl<T> PerServer<Vec<T>> {
-    /// One figure of each window.
+    /// Extracts one measurement from each window.
     pub(super) fn map<F>(&self, figure: impl Fn(&T) -> F) -> PerServer<Vec<F>> {
         let all = |windows: &[T]| windows.iter().map(&figure).collect();
         PerServer { etcd: all(&self.etcd), engram: all(&self.engram) }
     }
 
-    /// Adds later windows.
+    /// Appends the results of later windows.
     pub(super) fn extend(&mut self, later: Self) {
         self.etcd.extend(later.etcd);
         self.engram.extend(later.engram);
     }
 }
 
-/// A running cluster of each server.
+/// A running etcd cluster and a running Engram cluster.
 pub(super) struct ClusterPair<'a> {
     pub(super) programs: &'a Programs,
     clusters: PerServer<Vec<Member>>,
 }
 
 impl<'a> ClusterPair<'a> {
-    /// Starts `size` members of each, with files below `folder`.
+    /// Starts both clusters with `size` members each, and with their files below `folder`.
     pub(super) async fn start(programs: &'a Programs, folder: &Path, size: usize) -> Result<Self> {
         let start = async |kind, name| {
             let folder = folder.join(name);
@@ -59,12 +59,12 @@ impl<'a> ClusterPair<'a> {
         Ok(Self { programs, clusters: PerServer { etcd, engram } })
     }
 
-    /// Engram's members.
+    /// Returns the members of the Engram cluster.
     pub(super) fn engram(&self) -> &[Member] {
         &self.clusters.engram
     }
 
-    /// Measures etcd, Engram, etcd, Engram and so on.
+    /// Runs `measure` alternately on etcd and on Engram, `rounds` times each.
     pub(super) async fn alternate<T>(
         &mut self,
         rounds: usize,
@@ -78,7 +78,7 @@ impl<'a> ClusterPair<'a> {
         Ok(figures)
     }
 
-    /// Loads both in turns.
+    /// Runs the load alternately on both clusters.
     pub(super) async fn load(
         &mut self,
         rounds: usize,
@@ -88,7 +88,7 @@ impl<'a> ClusterPair<'a> {
         self.alternate(rounds, async |members| load.run(programs, members)).await
     }
 
-    /// Writes this many keys to both.
+    /// Writes this many keys to both clusters.
     pub(super) async fn fill(&mut self, keys: u64) -> Result<()> {
         let load = BenchLoad {
             workload: "fill",

@@ -1,49 +1,50 @@
-//! The table: one row for each figure, with what Engram's is worth beside etcd's.
+//! The benchmark result table: one row for each measurement, which compares Engram with etcd.
 //!
-//! Invariants: a ratio is taken of medians of one run; the spread of etcd's figures is shown, so
-//! that a noisy machine is seen.
+//! Invariants: a ratio compares the medians of the same run. The spread of etcd's results is shown,
+//! so that a noisy machine is noticed.
 //!
-//! Must not know: how a figure is measured.
+//! Must not know: how a value is measured.
 
 use super::pair::PerServer;
 
-/// The part of the floor at which nothing more is asked of a row.
+/// The fraction of the no-op baseline server's performance at which a row's goal counts as reached.
 const FLOOR_PART: f64 = 0.8;
 
-/// Which figures are wanted.
+/// The target for Engram's result in a benchmark.
 #[derive(Debug, Clone, Copy, PartialEq)]
 pub enum Goal {
-    /// At least this many times etcd's.
+    /// At least this multiple of etcd's result.
     AtLeast(f64),
-    /// At most this part of etcd's.
+    /// At most this fraction of etcd's result.
     AtMost(f64),
-    /// At most this, whatever etcd does.
+    /// At most this absolute value, regardless of etcd's result.
     Below(f64),
 }
 
-/// A row before it is measured.
+/// The definition of a benchmark result row.
 #[derive(Debug)]
 pub struct BenchRow {
-    /// Its name; `--row` selects by a part of it.
+    /// The row's name. `--row` selects rows by a part of their name.
     pub name: &'static str,
-    /// What is counted.
+    /// The unit of the measurement.
     pub unit: &'static str,
-    /// What Engram has to reach.
+    /// The target that Engram has to reach.
     pub goal: Goal,
 }
 
-/// A measured row.
+/// A result row with its measurements.
 #[derive(Debug)]
 pub struct MeasuredRow {
     row: &'static BenchRow,
     etcd: Vec<f64>,
     engram: Vec<f64>,
-    /// What the cheapest server does with the same load, if it can.
+    /// The results of the no-op baseline server under the same load. Empty if it does not support
+    /// the workload.
     floor: Vec<f64>,
 }
 
 impl MeasuredRow {
-    /// Both servers' figures, one for each window.
+    /// Creates a row from both servers' results, one for each measurement window.
     pub(super) fn new(
         row: &'static BenchRow,
         figures: PerServer<Vec<f64>>,
@@ -52,7 +53,8 @@ impl MeasuredRow {
         Self { row, etcd: figures.etcd, engram: figures.engram, floor }
     }
 
-    /// How near Engram is to the floor: 1 when it is as good.
+    /// Returns Engram's performance as a fraction of the no-op baseline server's. 1 means equally
+    /// good.
     fn of_floor(&self) -> Option<f64> {
         if self.floor.is_empty() {
             return None;
@@ -61,19 +63,20 @@ impl MeasuredRow {
         Some(if matches!(self.row.goal, Goal::AtLeast(_)) { times } else { 1.0 / times })
     }
 
-    /// The row's name.
+    /// Returns the row's name.
     #[must_use]
     pub fn name(&self) -> &'static str {
         self.row.name
     }
 
-    /// Engram's median over etcd's.
+    /// Returns Engram's median divided by etcd's median.
     #[must_use]
     pub fn ratio(&self) -> f64 {
         median(&self.engram) / median(&self.etcd)
     }
 
-    /// How many times better than etcd Engram is, whether more or less is better.
+    /// Returns how many times better Engram is than etcd, regardless of whether higher or lower
+    /// values are better.
     #[must_use]
     pub fn times_better(&self) -> f64 {
         match self.row.goal {
@@ -82,7 +85,8 @@ impl MeasuredRow {
         }
     }
 
-    /// Whether the row's goal is reached, or what the floor lets a server reach.
+    /// Returns whether Engram reaches the row's goal, or comes close enough to the no-op baseline
+    /// server.
     #[must_use]
     pub fn reached(&self) -> bool {
         if self.of_floor().is_some_and(|part| part >= FLOOR_PART) {
@@ -95,7 +99,7 @@ impl MeasuredRow {
         }
     }
 
-    /// The line of the table.
+    /// Formats the row as a line of the table.
     pub(super) fn line(&self) -> String {
         let goal = match self.row.goal {
             Goal::AtLeast(least) => format!("≥ {least} ×"),
@@ -116,7 +120,7 @@ impl MeasuredRow {
     }
 }
 
-/// The head of the table.
+/// Returns the header of the table.
 pub(super) fn head() -> String {
     format!(
         "| {:<36} | {:<4} | {:>8} | {:>8} | {:>6} | {:<8} | {:<7} | {:>7} | {:>6} |\n|{}|",
@@ -148,7 +152,7 @@ fn spread(figures: &[f64]) -> f64 {
     largest / smallest - 1.0
 }
 
-/// Three digits at least, and no more after the point than that takes.
+/// Formats a value with at least three digits, and with no more decimals than that requires.
 fn figure(value: f64) -> String {
     match value {
         100.0.. => format!("{value:.0}"),

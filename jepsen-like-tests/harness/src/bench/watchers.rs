@@ -1,4 +1,4 @@
-//! A thousand watchers of all keys while clients write.
+//! Benchmarks a thousand watchers of all keys while clients write.
 //!
 //! Must not know: how events reach a watcher.
 

@@ -1,4 +1,4 @@
-//! Bytes that a put costs the disk, counted until the server is at rest again.
+//! Measures the bytes written to disk per put, counted until the server is idle again.
 //!
 //! Must not know: what a server writes, and when.
 
@@ -42,7 +42,8 @@ pub(super) async fn measure(bench: &mut Bench<'_>) -> Result<()> {
     Ok(())
 }
 
-/// Bytes that a process caused to be written to disks (proc(5), `write_bytes`).
+/// Returns the bytes that a member's process has caused to be written to disk (proc(5),
+/// `write_bytes`).
 fn written_bytes(member: &Member) -> Result<u64> {
     let pid = member.pid().context("the member does not run")?;
     let text = std::fs::read_to_string(format!("/proc/{pid}/io")).context("its /proc/PID/io")?;
@@ -50,9 +51,9 @@ fn written_bytes(member: &Member) -> Result<u64> {
     line.context("no write_bytes there")?.parse().context("write_bytes")
 }
 
-/// Waits until the member has written next to nothing for `rest`.
+/// Waits until the member has written almost nothing for the duration `rest`.
 async fn at_rest(member: &Member, rest: Duration) -> Result<()> {
-    /// A page or two are no work that was put off.
+    /// The number of written bytes that still counts as idle rather than as deferred work.
     const LITTLE: u64 = 64 << 10;
     let (mut before, mut since) = (written_bytes(member)?, Instant::now());
     while since.elapsed() < rest {

@@ -1,6 +1,6 @@
-//! What `engram-harness check` can be asked for.
+//! The command-line options of `engram-harness check`.
 //!
-//! Compat: options of a running cluster are called as etcdctl calls them.
+//! Compat: the options for a running cluster have the same names as in etcdctl.
 
 use std::path::PathBuf;
 
@@ -9,7 +9,7 @@ use clap::{ArgGroup, Args};
 use super::faults::ClusterFault;
 use super::scenarios::Scenario;
 
-/// What stands below the options of `check`.
+/// The text that follows the options in the help of `check`.
 pub const CHECK_HELP: &str = "\
 Exit status: 0 when nothing is wrong, 1 when a promise was broken, 2 when the check could not run.
 
@@ -21,27 +21,27 @@ it.";
 #[derive(Debug, Clone, Default, Args)]
 #[command(group = ArgGroup::new("target").required(true).args(["binary", "endpoints"]))]
 pub struct CheckArguments {
-    /// Start a cluster of this etcd, or of engram, and break it while clients use it
+    /// Start a cluster from this etcd or engram binary, and inject faults while clients use it
     #[arg(long, value_name = "PROGRAM")]
     pub(super) binary: Option<PathBuf>,
     /// Check a running cluster through these endpoints
     #[arg(long, value_name = "URL", value_delimiter = ',')]
     pub(super) endpoints: Vec<String>,
-    /// Write the verdicts, a timeline and the counterexamples to this page
+    /// Write the verdicts, a timeline and the counterexamples to this HTML file
     #[arg(long, value_name = "FILE.html")]
     pub(super) report: Option<PathBuf>,
-    /// What faults and load are drawn from
+    /// Random seed for the faults and the load
     #[arg(long, default_value_t = 1)]
     pub(super) seed: u64,
 
-    /// Members of the cluster [default: 3]
+    /// Number of cluster members [default: 3]
     #[arg(long, conflicts_with = "endpoints", help_heading = "With --binary")]
     pub(super) members: Option<usize>,
-    /// Faults, one after the other [default: each kind once]
+    /// Number of rounds, each with one fault [default: each kind of fault once]
     #[arg(long, conflicts_with = "endpoints", help_heading = "With --binary")]
     #[arg(value_parser = clap::value_parser!(u64).range(1..))]
     pub(super) rounds: Option<u64>,
-    /// Only these kinds of faults [default: those from kill to compact]
+    /// Inject only these kinds of faults [default: all from kill to compact]
     #[arg(
         long,
         value_delimiter = ',',
@@ -49,7 +49,7 @@ pub struct CheckArguments {
         help_heading = "With --binary"
     )]
     pub(super) faults: Vec<ClusterFault>,
-    /// Play these instead: the steps that led to known faults of etcd
+    /// Run these scenarios instead of random faults; each reproduces a known etcd bug
     #[arg(
         long,
         value_delimiter = ',',
@@ -61,39 +61,39 @@ pub struct CheckArguments {
     #[arg(last = true, conflicts_with = "endpoints", help_heading = "With --binary")]
     pub(super) flags: Vec<String>,
 
-    /// How long, in seconds [default: 10]
+    /// Duration of the check, in seconds [default: 10]
     #[arg(long, conflicts_with = "binary", help_heading = "With --endpoints")]
     pub(super) seconds: Option<u64>,
-    /// What all keys begin with; no key may begin so yet [default: a new one]
+    /// Prefix for all test keys; it must not be in use [default: a random prefix]
     #[arg(long, conflicts_with = "binary", help_heading = "With --endpoints")]
     pub(super) prefix: Option<String>,
-    /// Who asks: a name, or name:password
+    /// User to authenticate as: name or name:password
     #[arg(long, conflicts_with = "binary", help_heading = "With --endpoints")]
     pub(super) user: Option<String>,
-    /// The user's password, if it does not stand in --user
+    /// Password of the user, if not given in --user
     #[arg(long, requires = "user", help_heading = "With --endpoints")]
     pub(super) password: Option<String>,
-    /// The CAs that the servers' certificates must be of [default: the system's]
+    /// CA bundle for verifying server certificates [default: the system's CAs]
     #[arg(long, value_name = "FILE", conflicts_with = "binary", help_heading = "With --endpoints")]
     pub(super) cacert: Option<PathBuf>,
-    /// The client's certificate
+    /// Client certificate file
     #[arg(long, value_name = "FILE", requires = "key", help_heading = "With --endpoints")]
     pub(super) cert: Option<PathBuf>,
-    /// The key of the client's certificate
+    /// Client private key file
     #[arg(long, value_name = "FILE", requires = "cert", help_heading = "With --endpoints")]
     pub(super) key: Option<PathBuf>,
-    /// Do not check whose the servers' certificates are: for tests only
+    /// Skip verification of server certificates (for tests only)
     #[arg(long, conflicts_with = "binary", help_heading = "With --endpoints")]
     pub(super) insecure_skip_tls_verify: bool,
 }
 
 impl CheckArguments {
-    /// A check of a running cluster below a prefix.
+    /// Returns the arguments for checking a running cluster below a prefix.
     pub(super) fn of_endpoint(url: &str, prefix: &str) -> Self {
         Self { endpoints: vec![url.to_owned()], prefix: Some(prefix.to_owned()), ..Self::default() }
     }
 
-    /// The command that does the same again; a password is left out.
+    /// Returns the command line that repeats this check, without the password.
     pub(super) fn again(&self) -> String {
         let mut words = vec!["engram-harness check".to_owned()];
         let mut add = |flag: &str, value: Option<String>| {
@@ -129,7 +129,7 @@ fn listed(names: impl Iterator<Item = String>) -> Option<String> {
     (!names.is_empty()).then(|| names.join(","))
 }
 
-/// A word as a shell takes it.
+/// Quotes an argument for the shell if necessary.
 fn quoted(word: &str) -> String {
     let plain = |c: char| c.is_ascii_alphanumeric() || "-_./:,=+@%".contains(c);
     if !word.is_empty() && word.chars().all(plain) {

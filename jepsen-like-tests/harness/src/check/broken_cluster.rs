@@ -1,7 +1,8 @@
-//! Rounds on a cluster of our own: traffic, a fault, its end, more traffic, then every checker.
+//! Runs fault injection rounds on a cluster that the harness starts. A round sends traffic, injects
+//! a fault, heals it, sends more traffic, and runs every checker.
 //!
-//! Invariants: the first rounds have each chosen fault once; a cluster that once served and then
-//! does not is a finding, not an error.
+//! Invariants: the first rounds inject each selected fault once. A cluster that served and then
+//! stops serving is a finding, not a harness error.
 //!
 //! Must not know: how a checker decides.
 
@@ -25,25 +26,25 @@ use crate::pause;
 use crate::process::POLL;
 use crate::rounds::acknowledged;
 
-/// Clients that read and write.
+/// The number of clients that read and write.
 const CLIENTS: usize = 6;
-/// Acknowledged writes before a fault, and again after it is over.
+/// The number of writes that must be acknowledged before a fault, and again after it is healed.
 const WRITES_AROUND_FAULT: u64 = 100;
-/// A round takes this long at least, so that leases run out in it.
+/// The minimum duration of a round, so that leases expire during it.
 const ROUND_MIN: Duration = Duration::from_secs(4);
 
-/// What is done to the cluster.
+/// The cluster to start and the faults to inject into it.
 #[derive(Debug, Clone)]
 pub(super) struct BreakingPlan {
     pub(super) cluster: ClusterPlan,
     pub(super) seed: u64,
     pub(super) rounds: Option<u64>,
-    /// An empty list means the default faults.
+    /// The faults to inject. An empty list means the default faults.
     pub(super) faults: Vec<ClusterFault>,
 }
 
 impl BreakingPlan {
-    /// The faults that come one after the other, in this order first.
+    /// Returns the faults that are injected one per round, in the order of the first rounds.
     fn in_turn(&self) -> Vec<ClusterFault> {
         let chosen = |fault: &&ClusterFault| match self.faults.is_empty() {
             true => !fault.is_of_machine(),
@@ -67,9 +68,10 @@ impl BreakingPlan {
     }
 }
 
-/// Breaks a fresh cluster in `folder`, round by round. `observe` gets each round's evidence.
+/// Starts a fresh cluster in `folder`, and injects faults round by round. `observe` gets each
+/// round's evidence.
 ///
-/// *Errors*: the cluster did not come up.
+/// *Errors*: the cluster did not start.
 pub(super) async fn run(
     plan: &BreakingPlan,
     folder: &Path,

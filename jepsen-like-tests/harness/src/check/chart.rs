@@ -1,7 +1,7 @@
-//! The timeline of a check as one SVG element: faults, violations, leaders, responses, errors and
-//! latency.
+//! Draws the timeline of a check as one SVG element: faults, violations, leaders, responses, errors
+//! and latency.
 //!
-//! Invariant: the size of the picture does not grow with the length of the run.
+//! Invariant: the size of the chart does not grow with the length of the run.
 //!
 //! Must not know: how a violation was found.
 
@@ -14,7 +14,7 @@ use super::timeline::TimeSlice;
 
 const WIDTH: f64 = 1000.0;
 const HEIGHT: f64 = 384.0;
-/// Where the time axis begins and ends.
+/// The x coordinates at which the time axis begins and ends.
 const LEFT: f64 = 120.0;
 const RIGHT: f64 = 980.0;
 /// The upper and lower edge of each row.
@@ -24,7 +24,8 @@ const LEADERS: (f64, f64) = (56.0, 76.0);
 const RESPONSES: (f64, f64) = (90.0, 160.0);
 const ERRORS: (f64, f64) = (174.0, 224.0);
 const LATENCY: (f64, f64) = (238.0, 358.0);
-/// A row has at most one box that begins in each of this many columns.
+/// The number of columns into which the time axis is divided. A row draws at most one box that
+/// starts in each column.
 const COLUMNS: u64 = 300;
 /// The width of a character in a box.
 const CHARACTER_WIDTH: f64 = 6.5;
@@ -35,7 +36,7 @@ const LATENCY_LINES: [(f64, &str); 4] =
 const LATENCY_ENDS: (f64, f64) = (2e5, 5e9);
 const SECOND_NS: u64 = 1_000_000_000;
 
-/// Returns the picture, or nothing if the check recorded no request.
+/// Returns the SVG chart, or an empty string if the check recorded no request.
 pub(super) fn chart(report: &CheckReport) -> String {
     if report.timeline.slices.is_empty() {
         return String::new();
@@ -61,7 +62,7 @@ struct ChartPeriod {
     span_ns: (u64, u64),
     /// The tooltip.
     title: String,
-    /// The texts for the box; the first that fits is shown.
+    /// The candidate captions for the box. The first caption that fits is shown.
     captions: Vec<String>,
 }
 
@@ -80,8 +81,8 @@ impl Chart<'_> {
         )
     }
 
-    /// Draws periods that are sorted by time. Of those that begin in one column, the last is drawn,
-    /// since only the last can reach far beyond that column.
+    /// Draws periods that are sorted by time. Of the periods that begin in the same column, only
+    /// the last is drawn, because only it can extend far beyond that column.
     fn periods(&self, name: &str, row: (f64, f64), periods: &[ChartPeriod]) -> String {
         let mut part = label(name, row);
         let column = |period: &ChartPeriod| period.span_ns.0 / self.end_ns.div_ceil(COLUMNS);
@@ -135,7 +136,7 @@ impl Chart<'_> {
         self.periods("leader", LEADERS, &Vec::from_iter(periods))
     }
 
-    /// Returns each slice with its beginning and its end.
+    /// Returns each time slice with its start and end.
     fn slices(&self) -> impl Iterator<Item = ((u64, u64), &TimeSlice)> {
         let (slices, slice_ns) = (&self.report.timeline.slices, self.report.timeline.slice_ns);
         (0..).map(move |number| (number * slice_ns, (number + 1) * slice_ns)).zip(slices)
@@ -165,7 +166,7 @@ impl Chart<'_> {
         for (span_ns, slice) in self.slices() {
             let mut bottom = row.1;
             for (class, count) in stack(slice).into_iter().filter(|(_, count)| *count > 0) {
-                // A single error stays visible beside thousands.
+                // Use a minimum height, so that a single error stays visible next to thousands.
                 let top = bottom - ((row.1 - row.0) * count as f64 / most as f64).max(3.0);
                 let title = format!("{}: {count} {class}", seconds(span_ns.0));
                 part += &self.rectangle(class, span_ns, (top, bottom), &title);
@@ -224,7 +225,7 @@ fn grid_line(y: f64, text: &str) -> String {
     )
 }
 
-/// Returns the place of a latency on the logarithmic scale.
+/// Returns the y coordinate of a latency on the logarithmic scale.
 fn latency_y(latency_ns: f64) -> f64 {
     let (low, high) = LATENCY_ENDS;
     let share = (latency_ns.clamp(low, high) / low).ln() / (high / low).ln();

@@ -1,7 +1,7 @@
-//! What is done to a cluster while clients use it.
+//! The faults that are injected into a cluster while clients use it.
 //!
-//! Invariants: a fault that could not be installed fails the run; afterwards all members run, are
-//! connected and serve.
+//! Invariants: a fault that could not be injected fails the run. After a fault, all members are
+//! running, connected and serving.
 //!
 //! Must not know: what is checked.
 
@@ -24,37 +24,38 @@ use crate::process::{Member, POLL};
 use crate::rounds::client::RoundLoad;
 use crate::rounds::{acknowledged, writes_again};
 
-/// How long a fault lasts that leaves too few members for a write.
+/// The duration of a fault that leaves the cluster without a quorum.
 const WITHOUT_QUORUM: Duration = Duration::from_millis(700);
-/// Writes that are acknowledged while a fault lasts that leaves enough members.
+/// The number of writes that must be acknowledged during a fault that leaves a quorum.
 const WRITES_MEANWHILE: u64 = 40;
-/// Small writes, and how many are under way at once: etcd keeps 5000 log entries for members that
-/// lag, whatever its flags say.
+/// The count and concurrency of the small writes that force a snapshot. etcd keeps 5000 log entries
+/// for lagging members, regardless of its flags.
 const SMALL: (usize, usize) = (5_400, 32);
-/// Large writes after those: Engram cuts its log whenever it has flushed 24 MiB.
+/// The count and concurrency of the large writes that follow the small writes. Engram truncates its
+/// log whenever it has flushed 24 MiB.
 const LARGE: (usize, usize) = (72, 2);
-/// Bytes of a small and of a large write.
+/// The value sizes of a small and of a large write.
 const SMALL_BYTES: usize = 100;
 const LARGE_BYTES: usize = 1 << 20;
 /// How long a snapshot may take to reach a member.
 const SNAPSHOT_DEADLINE: Duration = Duration::from_secs(30);
 
-/// What can be done to a cluster.
+/// A kind of fault that can be injected into a cluster.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
 pub(crate) enum ClusterFault {
-    /// SIGKILL to one member, or to all at once
+    /// Send SIGKILL to one member, or to all members at once
     Kill,
-    /// SIGSTOP to one member, SIGCONT once the others write
+    /// Pause one member with SIGSTOP, and resume it once the others accept writes
     Pause,
-    /// SIGTERM to one member, then a start
+    /// Stop one member with SIGTERM, then start it again
     Restart,
-    /// No bytes between one member and the others
+    /// Partition one member from the others
     Cut,
-    /// The leader hands over to another member
+    /// Transfer leadership to another member
     MoveLeader,
-    /// One member is cut off until it needs a snapshot
+    /// Partition one member until it needs a snapshot
     Snapshot,
-    /// Compactions all the time, also at the newest delete
+    /// Compact continuously, including at the revision of the latest delete
     Compact,
     /// One member dies and loses the data that it has not synced (needs root)
     PowerLoss,
@@ -71,17 +72,17 @@ pub(crate) enum ClusterFault {
 }
 
 impl ClusterFault {
-    /// Its name on the command line.
+    /// Returns the fault's name on the command line.
     pub(super) fn name(self) -> String {
         self.to_possible_value().map_or_else(String::new, |value| value.get_name().to_owned())
     }
 
-    /// Whether it goes on while the others come and go.
+    /// Returns whether the fault stays active throughout the run, alongside the other faults.
     pub(super) fn lasts(self) -> bool {
         self == Self::Compact
     }
 
-    /// Whether a cluster of this size can have it.
+    /// Returns whether the fault can be injected into a cluster of this size.
     pub(super) fn fits(self, size: usize) -> bool {
         size >= 3 || !matches!(self, Self::Cut | Self::MoveLeader | Self::Snapshot | Self::BitFlip)
     }
@@ -104,7 +105,7 @@ impl ClusterFault {
         }
     }
 
-    /// Returns the promise that the fault checks with requests of its own.
+    /// Returns the guarantee that the fault checks with its own requests.
     pub(super) fn own_promise(self) -> Option<Promise> {
         match self {
             Self::BitFlip => Some(Promise::DamageDetected),
@@ -118,8 +119,9 @@ impl ClusterFault {
         texts.into_iter().map(|text| Finding { promise, text, shown_by: Vec::new() }).collect()
     }
 
-    /// Installs it on a member drawn from `random`, waits for writes in spite of it, and ends it;
-    /// says what was done, and what the fault's own requests found.
+    /// Injects the fault into a member chosen with `random`, waits for writes to succeed despite
+    /// it, and heals it. Returns a description of the action, and the findings of the fault's own
+    /// requests.
     pub(super) async fn strike(
         self,
         cluster: &mut OwnCluster,
@@ -198,7 +200,7 @@ async fn force_snapshot(cluster: &OwnCluster, follower: usize) -> Result<String>
     })
 }
 
-/// Lets the load go on for a while with one member less.
+/// Lets the load run for a while with one member unavailable.
 async fn go_on(cluster: &OwnCluster, load: &RoundLoad) -> Result<()> {
     if cluster.size() < 3 {
         pause::pause(WITHOUT_QUORUM).await;
@@ -208,8 +210,9 @@ async fn go_on(cluster: &OwnCluster, load: &RoundLoad) -> Result<()> {
     acknowledged(load, load.acknowledged() + WRITES_MEANWHILE, "with one member less").await
 }
 
-/// Cuts a follower off, writes until the others' logs do not reach back to it, runs `meanwhile`,
-/// and lets it come back: it needs a snapshot then. Says whether one was sent.
+/// Forces a snapshot: partitions a follower, writes until the other members have truncated the
+/// entries that it needs, runs `meanwhile`, and reconnects the follower. Also returns whether a
+/// snapshot was sent.
 pub(super) async fn send_snapshot<T>(
     cluster: &OwnCluster,
     follower: usize,
@@ -238,7 +241,7 @@ pub(super) async fn send_snapshot<T>(
     Ok((prepared, true))
 }
 
-/// Writes more than a log keeps.
+/// Writes more data than a member's Raft log retains.
 async fn write_much(site: &Site) -> Result<()> {
     for ((count, at_once), bytes) in [(SMALL, SMALL_BYTES), (LARGE, LARGE_BYTES)] {
         let kv = KvClient::new(site.access.dial().await?);
@@ -253,7 +256,7 @@ async fn write_much(site: &Site) -> Result<()> {
         let mut written = futures::stream::iter(writes).buffer_unordered(at_once);
         let mut acknowledged = 0;
         while let Some(answer) = written.next().await {
-            // While a leader is elected some are refused.
+            // Some writes are rejected during a leader election.
             acknowledged += usize::from(answer.is_ok());
         }
         ensure!(acknowledged * 20 > count * 19, "{acknowledged} of {count} writes were accepted");

@@ -27,18 +27,19 @@ use crate::rounds::client::RoundLoad;
 use crate::rounds::lists::{ListClients, ListIsolation};
 use crate::rounds::{RECOVERY_DEADLINE, verdict};
 
-/// Each wrong isolation, and the anomaly that it must cause. Stale reads come last, since they
-/// leave a member cut off.
+/// The negative controls: each deliberately wrong isolation level, with the anomaly that it must
+/// cause. Stale reads come last, because they leave a member partitioned.
 const CONTROLS: [(ListIsolation, AnomalyKind); 3] = [
     (ListIsolation::NoComparison, AnomalyKind::IncompatibleOrders),
     (ListIsolation::Snapshot, AnomalyKind::WriteSkew),
     (ListIsolation::StaleReads, AnomalyKind::RealTimeCycle),
 ];
-/// A control is checked after this many commits, and repeated until its anomaly has occurred.
+/// The number of commits after which a negative control is checked. The control is repeated until
+/// its anomaly has occurred.
 const CONTROL_COMMITS: u64 = 60;
 const CONTROL_TIMEOUT: Duration = Duration::from_mins(3);
 
-/// Runs the suite, prints its count, and fails if a part failed.
+/// Runs the suite, prints its pass count, and fails if any part failed.
 pub async fn run(programs: &Programs, seed: u64, rounds: u64) -> Result<()> {
     let porcupine = programs.peer("porcupine");
     let fetch = "make fetch WHAT=porcupine";
@@ -74,14 +75,15 @@ pub async fn run(programs: &Programs, seed: u64, rounds: u64) -> Result<()> {
 async fn record_and_compare(plan: &BreakingPlan, folder: &Path, porcupine: &Path) -> Result<()> {
     let (mut report, mut histories) = (CheckReport::default(), Vec::new());
     let mut record = |evidence: &Evidence| {
-        // The round itself reports changes that are out of order.
+        // If the changes are out of order, skip this history: the round itself reports that.
         if let Ok(order) = revision::Order::of_some_keys(&evidence.order.changes()) {
             let by_key = verdict::split_by_key(&order, evidence.operations.clone());
             histories.extend(by_key.into_values());
         }
     };
     broken_cluster::run(plan, &folder.join("rounds"), &mut report, &mut record).await?;
-    // The suite `known-faults` covers the other guarantees, of which etcd violates one at times.
+    // Keep only these guarantees. The suite `known-faults` covers the others, one of which etcd
+    // occasionally violates.
     let promises = [Promise::OneOrder, Promise::StrictlySerializable, Promise::Serves];
     report.findings.retain(|(_, finding)| promises.contains(&finding.promise));
     ensure!(report.findings.is_empty(), "{}", report.summary());

@@ -18,7 +18,7 @@ const FINDINGS_MAX: usize = 5;
 const LINES_MAX: usize = 20;
 /// How many rounds with violations are listed, and how many without.
 const ROUNDS_MAX: usize = 40;
-/// Longer lines and paragraphs are cut.
+/// The lengths at which lines and paragraphs are truncated.
 const LINE_CHARS_MAX: usize = 400;
 const PARAGRAPH_CHARS_MAX: usize = 2_000;
 
@@ -132,7 +132,7 @@ fn rounds(report: &CheckReport) -> String {
         }
         *listed += 1;
         let (name, what) = (line(name), line(what));
-        // A scenario measures no times.
+        // A scenario records no times, so its cells stay empty.
         let start = if span_ns.1 > 0 { seconds(span_ns.0) } else { String::new() };
         let gap = if *gap_ns > 0 { format!("{} ms", gap_ns / 1_000_000) } else { String::new() };
         let _ = writeln!(

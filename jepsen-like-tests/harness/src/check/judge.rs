@@ -1,6 +1,6 @@
 //! Runs all checkers on the responses that the clients of a round received.
 //!
-//! Must not know: which fault was on.
+//! Must not know: which fault was injected.
 
 use std::time::{Duration, Instant};
 
@@ -16,17 +16,18 @@ use crate::pause;
 use crate::process::POLL;
 use crate::rounds::verdict;
 
-/// How long members may need to reach the same data after writes have stopped.
+/// How long members may take to converge on the same data after writes have stopped.
 const AGREEMENT_PATIENCE: Duration = Duration::from_secs(20);
 
-/// Returns the promises that [`findings`] checks.
+/// Returns the guarantees that [`findings`] checks.
 pub(super) fn checked_promises() -> impl Iterator<Item = Promise> {
     use Promise::{DamageDetected, LeaseIgnoresClock, MembersAgree, Serves};
     let others = [DamageDetected, LeaseIgnoresClock, MembersAgree, Serves];
     Promise::ALL.into_iter().filter(move |promise| !others.contains(promise))
 }
 
-/// Everything that is wrong, each promise's findings in the order of their discovery.
+/// Returns all violations in a round. The findings for each guarantee are in the order of their
+/// discovery.
 pub(super) fn findings(evidence: Evidence) -> Vec<Finding> {
     let Evidence { operations, transactions, watches, leases, order, last_revision, .. } = evidence;
     let anomalies = list_append::check(&transactions);
@@ -58,7 +59,7 @@ pub(super) fn findings(evidence: Evidence) -> Vec<Finding> {
     findings
 }
 
-/// Whether members still differ at a revision that all have, after writes have stopped.
+/// Returns a finding if the members' data still differs at `revision` after writes have stopped.
 pub(super) async fn disagreement(sites: &[Site], revision: i64) -> Result<Option<Finding>> {
     let until = Instant::now() + AGREEMENT_PATIENCE;
     loop {
@@ -90,7 +91,7 @@ pub(super) async fn disagreement(sites: &[Site], revision: i64) -> Result<Option
     }
 }
 
-/// A member's HashKV and the compaction that it counts from.
+/// Returns a member's HashKV and the compaction revision from which the hash is computed.
 async fn hash(site: &Site, revision: i64) -> Result<(u32, i64)> {
     let mut client = MaintenanceClient::new(site.access.dial().await?);
     let answer = client.hash_kv(HashKvRequest { revision }).await?.into_inner();

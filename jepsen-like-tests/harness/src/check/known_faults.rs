@@ -1,10 +1,10 @@
-//! The scenarios of `check` on an etcd whose faults are known, and on the real one and Engram,
-//! which are free of them: a checker that has never refused anything is unproven.
+//! Runs the scenarios of `check` on an old etcd with known bugs, and on the current etcd and
+//! Engram, which should not have them. A checker that has never found a violation is unproven.
 //!
-//! Invariants: a scenario passes when it finds its fault in the old etcd and nothing in the others;
-//! without the old etcd the run fails, with the command that fetches it.
+//! Invariants: a scenario passes if it finds its bug in the old etcd and nothing in the other
+//! servers. Without the old etcd, the run fails and prints the command that fetches it.
 //!
-//! Must not know: how a scenario goes.
+//! Must not know: the steps of a scenario.
 
 use std::path::{Path, PathBuf};
 
@@ -23,9 +23,9 @@ use super::scenarios::Scenario;
 use crate::process::Programs;
 use crate::rounds::client;
 
-/// What a short run plays, each in a second or two.
+/// The scenarios of a short run, each of which takes a second or two.
 const SHORT: [Scenario; 2] = [Scenario::WatchFromDelete, Scenario::EarlyProgress];
-/// All that the old etcd has.
+/// All scenarios. The old etcd has the bug of each.
 const ALL: [Scenario; 6] = [
     STILL_OPEN,
     Scenario::WatchFromDelete,
@@ -35,28 +35,28 @@ const ALL: [Scenario; 6] = [
     Scenario::WatchOverSnapshot,
 ];
 
-/// etcd 3.7.3 still has this one at times: a leader that wakes up does not ask whether it leads
-/// once its clock has ticked.
+/// The scenario whose bug etcd 3.7.3 still shows occasionally: a leader that resumes after a pause
+/// does not confirm its leadership once its clock has ticked.
 const STILL_OPEN: Scenario = Scenario::LeasesOfOldLeader;
 
-/// What the scenarios came to.
+/// The results of the `known-faults` suite.
 #[derive(Debug, Default)]
 pub struct KnownFaults {
-    /// Scenarios that went as they had to, on one program.
+    /// The number of checks with the expected result. A scenario counts once per server.
     pub passed: u64,
-    /// Those that did not, in words.
+    /// A description of each check with an unexpected result.
     pub failed: Vec<String>,
 }
 
-/// Where `build/fetch.sh old-etcd` puts Debian's etcd.
+/// Returns the path at which `build/fetch.sh old-etcd` installs Debian's etcd.
 fn old_etcd() -> Result<PathBuf> {
     let program = programs::cache()?.join("old-etcd/usr/bin/etcd");
     ensure!(program.is_file(), "{} is missing: run `build/fetch.sh old-etcd`", program.display());
     Ok(program)
 }
 
-/// Plays the scenarios on the three programs, and checks a cluster of Engram that is broken, and a
-/// member that is not.
+/// Runs the scenarios on the old etcd, the current etcd and Engram. Also checks an Engram cluster
+/// with injected faults, and a running member without faults.
 pub async fn run(programs: &Programs, folder: &Path, short: bool) -> Result<KnownFaults> {
     let (old, new, ours) = (old_etcd()?, programs.peer("etcd"), &programs.engram);
     let mut outcome = KnownFaults::default();
@@ -68,7 +68,8 @@ pub async fn run(programs: &Programs, folder: &Path, short: bool) -> Result<Know
             play(*scenario, "engram", ours, &folder, false),
         ]);
         for wrong in played.await? {
-            // What etcd itself has not mended everywhere is for people to look at.
+            // A bug that the current etcd has not fully fixed is printed, but does not fail the
+            // suite.
             let is_open =
                 *scenario == STILL_OPEN && wrong.as_ref().is_some_and(|(on, _)| *on == "etcd");
             match wrong.filter(|_| !is_open) {
@@ -93,8 +94,8 @@ pub async fn run(programs: &Programs, folder: &Path, short: bool) -> Result<Know
     Ok(outcome)
 }
 
-/// Plays a scenario on one program; gives its name and what came out where that is not as it must
-/// be.
+/// Runs a scenario on one server. If the result is unexpected, returns the server's name and the
+/// result.
 async fn play(
     scenario: Scenario,
     on: &'static str,
@@ -113,7 +114,7 @@ async fn play(
     Ok((!is_right).then(|| (on, shown())))
 }
 
-/// Rounds of `check` on three members.
+/// Runs fault injection rounds of `check` on three members.
 async fn break_cluster(program: &Path, folder: &Path, short: bool) -> Result<CheckReport> {
     let (rounds, faults) =
         if short { (1, vec![ClusterFault::Kill, ClusterFault::Compact]) } else { (20, Vec::new()) };
@@ -124,8 +125,8 @@ async fn break_cluster(program: &Path, folder: &Path, short: bool) -> Result<Che
     Ok(report)
 }
 
-/// A check of a running member removes what it wrote and nothing else, and refuses a prefix that is
-/// in use.
+/// Verifies that checking a running member removes only the keys that the check wrote, and that a
+/// prefix in use is rejected.
 async fn leaves_others_alone(program: &Path, folder: &Path) -> Result<()> {
     const PREFIX: &str = "checked/";
     let plan = ClusterPlan { program: program.to_owned(), flags: Vec::new(), size: 1 };

@@ -12,15 +12,16 @@ use tokio::task::JoinHandle;
 use super::site::Site;
 use crate::pause;
 
-/// Time between two looks.
+/// The interval at which the members are polled.
 const LOOK: Duration = Duration::from_millis(100);
-/// How long a member may take to answer.
+/// How long a member may take to respond.
 const ANSWER_DEADLINE: Duration = Duration::from_millis(300);
 
-/// Each change of leader: when it was seen, in nanoseconds, and the new one's name.
+/// The leader changes: the time at which each was observed, in nanoseconds, and the new leader's
+/// name.
 type Changes = Arc<Mutex<Vec<(u64, Option<String>)>>>;
 
-/// A track that grows while it is held.
+/// Records leader changes in the background until it is dropped.
 pub(super) struct LeaderTrack {
     changes: Changes,
     task: JoinHandle<()>,
@@ -46,7 +47,7 @@ impl Drop for LeaderTrack {
 async fn look(sites: Vec<Site>, clock: Instant, changes: Changes) {
     let mut names = BTreeMap::new();
     loop {
-        // A frozen member takes the call and says nothing.
+        // Use a timeout, because a paused member accepts the request but never responds.
         let asked = sites.iter().map(|site| tokio::time::timeout(ANSWER_DEADLINE, site.status()));
         let answers = join_all(asked).await;
         let mut leaders = Vec::new();
@@ -68,7 +69,7 @@ async fn look(sites: Vec<Site>, clock: Instant, changes: Changes) {
     }
 }
 
-/// The leader named by most of the members that answered; 0 means no leader.
+/// Returns the leader that most of the responding members report. 0 means no leader.
 fn most_named(leaders: &[u64]) -> Option<u64> {
     let votes = |leader: &u64| leaders.iter().filter(|named| *named == leader).count();
     leaders.iter().copied().max_by_key(|leader| (votes(leader), *leader))

@@ -1,6 +1,7 @@
-//! Clients with leases: some renew for as long as a round runs, some stop and let the lease end.
+//! Clients that hold leases. Some renew for the whole round; the others stop renewing and let the
+//! lease expire.
 //!
-//! Invariant: a renewal counts only when the server answered that the lease has time left.
+//! Invariant: a renewal counts only if the server responded that the lease has time left.
 //!
 //! Must not know: when the keys were deleted.
 
@@ -22,16 +23,16 @@ use crate::access::ClientLine;
 use crate::pause;
 use crate::rounds::client::RoundLoad;
 
-/// Leases of a round.
+/// The number of leases in a round.
 const LEASES: usize = 6;
-/// What is asked for; a server may give more.
+/// The requested TTL. A server may grant a longer TTL.
 const TTL_S: i64 = 2;
-/// How long a client waits for an answer.
+/// How long a client waits for a response.
 const ANSWER_DEADLINE: Duration = Duration::from_secs(2);
-/// How often those renew that let their lease end.
+/// The number of renewals by a client that then lets its lease expire.
 const RENEWALS_OF_THE_SHORT: usize = 1;
 
-/// Starts the clients; each ends soon after the load has stopped.
+/// Starts the clients. Each client finishes soon after the load has stopped.
 pub(super) fn start(sites: &[Site], load: &Arc<RoundLoad>) -> Vec<JoinHandle<Option<LeaseRecord>>> {
     (0..LEASES)
         .map(|number| {
@@ -41,7 +42,7 @@ pub(super) fn start(sites: &[Site], load: &Arc<RoundLoad>) -> Vec<JoinHandle<Opt
             let renewals = if number % 2 == 0 { usize::MAX } else { RENEWALS_OF_THE_SHORT };
             tokio::spawn(async move {
                 let mut client = LeaseUser { sites, load, asked: 0 };
-                // Without a lease there is nothing to judge.
+                // If the client got no lease, there is nothing to check.
                 client.hold(key, renewals).await.ok()
             })
         })
@@ -55,7 +56,7 @@ struct LeaseUser {
 }
 
 impl LeaseUser {
-    /// Takes a lease, puts a key under it and renews it up to `renewals` times.
+    /// Grants a lease, puts a key with it, and renews it up to `renewals` times.
     async fn hold(&mut self, key: String, renewals: usize) -> Result<LeaseRecord> {
         let sent_ns = self.load.now_ns();
         let line = self.line()?;
@@ -74,7 +75,8 @@ impl LeaseUser {
         while !self.load.is_stopped() && record.renewals.len() <= renewals {
             if last.elapsed() >= between {
                 last = Instant::now();
-                // Another member is asked the next time, as clients do.
+                // Ignore a failed renewal. The next attempt goes to another member, as with real
+                // clients.
                 record.renewals.extend(self.renew(id).await.ok().flatten());
             }
             pause::pause(between / 10).await;
@@ -82,13 +84,13 @@ impl LeaseUser {
         if self.load.is_stopped() {
             record.revoked_ns = Some(self.load.now_ns());
             let revoke = timed(LeaseRevokeRequest { id });
-            // It may have ended by itself; if not, it will.
+            // Ignore errors: the lease has either expired already or will expire.
             let _ = LeaseClient::new(self.line()?).lease_revoke(revoke).await;
         }
         Ok(record)
     }
 
-    /// None when the lease is gone.
+    /// Renews the lease. Returns `None` if the lease is gone.
     async fn renew(&mut self, id: i64) -> Result<Option<LeaseRenewal>> {
         let sent_ns = self.load.now_ns();
         let ttl = renew(self.line()?, id).await?;
@@ -97,14 +99,14 @@ impl LeaseUser {
         Ok((ttl_s > 0).then_some(LeaseRenewal { sent_ns, returned_ns, ttl_s }))
     }
 
-    /// A line to the next member.
+    /// Returns a connection to the next member, in round-robin order.
     fn line(&mut self) -> Result<ClientLine> {
         self.asked += 1;
         self.sites[self.asked % self.sites.len()].access.line_when_asked()
     }
 }
 
-/// Renews a lease once; gives the time to live in the answer, in seconds.
+/// Renews a lease once, and returns the TTL from the response, in seconds.
 pub(super) async fn renew(line: ClientLine, id: i64) -> Result<i64> {
     let asked = async {
         let request = tokio_stream::once(LeaseKeepAliveRequest { id });

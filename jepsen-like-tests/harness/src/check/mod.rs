@@ -1,14 +1,14 @@
-//! Any etcd v3 cluster, checked while clients use it: one of our own that is broken meanwhile, or a
-//! running one that is left alone.
+//! Checks any etcd v3 cluster while clients use it: either a cluster that the harness starts and
+//! injects faults into, or a running cluster, without faults.
 //!
-//! The files, in the order of a round: `own_cluster` starts the members, `peer_lines` the
+//! The modules, in the order of a round: `own_cluster` starts the members, `peer_lines` the
 //! connections between them, and `traffic` the clients (`watches`, `lease_clients`); `faults`
-//! breaks something; `judge` runs the checkers; `report`, `timeline`, `chart` and `html` show
-//! the results. `scenarios` repeat what led to known faults. Two suites test the checkers:
-//! `known_faults` plays the scenarios, and `histories` compares with `porcupine`.
+//! injects a fault; `judge` runs the checkers; `report`, `timeline`, `chart` and `html` show the
+//! results. `scenarios` reproduces known etcd bugs. Two suites test the checkers: `known_faults`
+//! runs the scenarios, and `histories` compares with `porcupine`.
 //!
-//! Invariants: the exit status says whether something was found (1) or could not be looked for (2);
-//! a finding is a checker's, never this room's own opinion.
+//! Invariants: the exit status is 1 if a violation was found, and 2 if the check could not run.
+//! Findings come from the checkers, never from this module's own logic.
 //!
 //! Must not know: how any server works inside.
 
@@ -47,13 +47,13 @@ use broken_cluster::BreakingPlan;
 use own_cluster::ClusterPlan;
 use report::{CheckReport, RoundReport};
 
-/// Exit status when a promise was broken.
+/// The exit status when a guarantee was violated.
 const FOUND: u8 = 1;
-/// Exit status when the check could not run.
+/// The exit status when the check could not run.
 const COULD_NOT_RUN: u8 = 2;
-/// Members, unless it is said.
+/// The default number of members.
 const MEMBERS: usize = 3;
-/// Members there may be: all are on this machine.
+/// The maximum number of members, all of which run on this machine.
 const MEMBERS_MAX: usize = 7;
 
 /// Runs a check and reports what it found.
@@ -85,7 +85,7 @@ fn write(path: &Path, report: &CheckReport) -> Result<()> {
     Ok(())
 }
 
-/// Breaks a cluster of this program, or plays scenarios on it.
+/// Starts a cluster from this binary, and either injects faults or runs scenarios on it.
 async fn with_binary(
     arguments: &CheckArguments,
     binary: &Path,
@@ -117,7 +117,7 @@ async fn with_binary(
         let plan = BreakingPlan { cluster, seed, rounds, faults: arguments.faults.clone() };
         broken_cluster::run(&plan, folder.path(), report, &mut |_| ()).await
     };
-    // The members end with the work.
+    // Dropping the `work` future stops the members.
     let outcome = tokio::select! {
         outcome = work => outcome,
         stopped = asked_to_stop() => stopped.and_then(|()| bail!("stopped")),
@@ -151,7 +151,7 @@ async fn play(
     Ok(())
 }
 
-/// Where a program is: a path, or a name on the `PATH`.
+/// Resolves a program, given as a path or as a name on the `PATH`.
 fn found(program: &Path) -> Result<PathBuf> {
     if program.is_file() {
         return Ok(std::path::absolute(program)?);
@@ -162,7 +162,7 @@ fn found(program: &Path) -> Result<PathBuf> {
     found.with_context(|| format!("--binary {}: there is no such program", program.display()))
 }
 
-/// Returns when the program is asked to end: Ctrl-C, or SIGTERM.
+/// Waits for Ctrl-C or SIGTERM.
 async fn asked_to_stop() -> Result<()> {
     let (mut int, mut term) = (signal(SignalKind::interrupt())?, signal(SignalKind::terminate())?);
     tokio::select! {

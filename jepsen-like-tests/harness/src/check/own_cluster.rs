@@ -1,9 +1,11 @@
-//! A cluster of our own on loopback, started from any binary that takes etcd's flags.
+//! A cluster that the harness starts on the loopback interface, from any binary that takes etcd's
+//! flags.
 //!
-//! Invariants: only flags that each etcd from 3.4 on knows; the binary is called `etcd`, so that
-//! one that goes by its name behaves as etcd does; all processes end with this value.
+//! Invariants: only flags that every etcd since 3.4 supports are used. The binary is invoked as
+//! `etcd`, so that a program that dispatches on its name behaves as etcd. Dropping the cluster
+//! stops all its processes.
 //!
-//! Must not know: why a member is killed, frozen or cut off.
+//! Must not know: why a member is killed, paused or partitioned.
 
 use std::path::{Path, PathBuf};
 use std::time::Instant;
@@ -23,30 +25,31 @@ use crate::process::{Member, POLL, free_ports};
 use crate::rounds::RECOVERY_DEADLINE;
 use crate::rounds::client::RoundLoad;
 
-/// Log entries after which a member takes a snapshot of its own: few, so that one that lags needs
-/// it.
+/// The number of log entries after which a member takes a local snapshot. It is small, so that a
+/// lagging member needs a snapshot.
 const SNAPSHOT_COUNT: u32 = 100;
-/// Calls after which a leader has given up what it was sending.
+/// The number of refused connections after which a leader has abandoned the entries that it was
+/// sending.
 const REFUSED_CALLS: u64 = 20;
-/// How often snapshots were sent to members, in all that speak etcd's metrics.
+/// The etcd metric that counts the snapshots sent to other members.
 const SNAPSHOTS_SENT: &str = "etcd_network_snapshot_send_success";
 
-/// What is started.
+/// The program, flags and size of the cluster to start.
 #[derive(Debug, Clone)]
 pub(super) struct ClusterPlan {
     pub(super) program: PathBuf,
-    /// Flags for each member, after ours.
+    /// Extra flags for each member, which follow the harness's own flags.
     pub(super) flags: Vec<String>,
     pub(super) size: usize,
 }
 
-/// The members and the lines between them.
+/// The members of a harness-managed cluster, and the proxied connections between them.
 pub(super) struct OwnCluster {
     members: Vec<Member>,
     sites: Vec<Site>,
     ids: Vec<u64>,
     lines: PeerLines,
-    /// What the first member says its version is.
+    /// The server version that the members report.
     pub(super) version: String,
 }
 
@@ -154,7 +157,7 @@ impl OwnCluster {
         &self.sites
     }
 
-    /// Waits until a member leads, and says which.
+    /// Waits until a member is the leader, and returns its index.
     pub(super) async fn leader(&self) -> Result<usize> {
         let deadline = Instant::now() + RECOVERY_DEADLINE;
         loop {
@@ -178,7 +181,7 @@ impl OwnCluster {
         self.members[at].kill()
     }
 
-    /// SIGTERM; returns once the process has ended.
+    /// Sends SIGTERM to a member, and waits until its process has exited.
     pub(super) async fn stop(&mut self, at: usize) -> Result<()> {
         self.members[at].terminate().await.map(drop)
     }
@@ -191,13 +194,13 @@ impl OwnCluster {
         self.members[at].thaw()
     }
 
-    /// Cuts a member off from the others; none heals the lines.
+    /// Applies a network partition, or heals it if `cut` is `None`.
     pub(super) fn cut_off(&self, cut: Option<Cut>) {
         self.lines.cut_off(cut);
     }
 
-    /// Connects a member again that was cut off. A leader may keep log entries for a connection
-    /// that is silent, and gives them up once its calls are refused.
+    /// Reconnects a partitioned member. Its connections are refused for a while first: a leader may
+    /// retain log entries for a silent connection, and releases them once its calls are refused.
     pub(super) async fn reconnect(&self, at: usize) {
         self.lines.refuse(at, REFUSED_CALLS).await;
         self.lines.cut_off(None);
@@ -210,7 +213,7 @@ impl OwnCluster {
         Ok(())
     }
 
-    /// Waits until each member answers a linearizable read.
+    /// Waits until each member serves a linearizable read.
     pub(super) async fn all_ready(&mut self) -> Result<()> {
         for member in &mut self.members {
             member.ready().await?;
@@ -218,7 +221,7 @@ impl OwnCluster {
         Ok(())
     }
 
-    /// How many snapshots the members have sent each other.
+    /// Returns how many snapshots the members have sent to each other.
     pub(super) async fn snapshots_sent(&self) -> Result<u64> {
         let mut sent = 0.0;
         for site in &self.sites {

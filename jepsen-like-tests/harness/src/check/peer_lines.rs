@@ -1,10 +1,10 @@
-//! The lines between the members: each member's peer address is a port of ours that passes bytes on
-//! to it, so that one can be cut off without any right on the machine.
+//! TCP proxies between the members. Each member's advertised peer address is a proxy port that
+//! forwards to the member, so that a member can be partitioned without privileges.
 //!
-//! A member that is cut off neither hears nor is heard. Its connections stay open and are silent,
-//! as behind a broken switch, or they are closed and refused, as by a machine that is off. Who
-//! opened a connection is known by the kernel's table of sockets, since all members have the same
-//! view of the addresses.
+//! A partitioned member neither receives nor sends. Its connections either stay open and silent, as
+//! behind a broken switch, or are closed and refused, as by a machine that is off. All members use
+//! the same addresses, so the kernel's socket table is used to find out which member opened a
+//! connection.
 //!
 //! Must not know: what the bytes mean.
 
@@ -17,27 +17,28 @@ use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::watch;
 use tokio::task::JoinSet;
 
-/// Bytes that are passed on at a time.
+/// The maximum number of bytes forwarded at a time.
 const CHUNK_BYTES: usize = 64 * 1024;
-/// The kernel's table may lack a socket while others come and go: it is read in pieces.
+/// How often the kernel's socket table is searched. The table is read in pieces, so a socket can be
+/// missed while other sockets open and close.
 const TABLE_READS_MAX: usize = 10;
 
-/// A fault in the connections of one member, or between two.
+/// A network fault in the connections of one member, or between two members.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Cut {
-    /// All its connections stay open and bring nothing.
+    /// All of the member's connections stay open but deliver nothing.
     Silent(usize),
-    /// All its connections are closed at once.
+    /// All of the member's connections are closed immediately.
     Refused(usize),
-    /// Connections to its peer port bring nothing. The connections that it opens work.
+    /// Connections to the member's peer port deliver nothing. Its outgoing connections work.
     PortSilent(usize),
-    /// Connections to its peer port are closed at once. The connections that it opens work.
+    /// Connections to the member's peer port are closed immediately. Its outgoing connections work.
     PortRefused(usize),
-    /// The connections that it opens bring nothing.
+    /// The member's outgoing connections deliver nothing.
     CannotConnect(usize),
-    /// No bytes reach it on any connection, but its own bytes arrive.
+    /// The member receives nothing on any connection, but the bytes that it sends arrive.
     ReceivesNothing(usize),
-    /// The connections between two members bring nothing.
+    /// The connections between two members deliver nothing.
     Apart(usize, usize),
 }
 
@@ -45,7 +46,7 @@ pub(crate) enum Cut {
 type ConnectionEnds = [Option<usize>; 2];
 
 impl Cut {
-    /// Whether bytes for `receiver` are held back on this connection.
+    /// Returns whether this fault blocks the bytes for `receiver` on a connection.
     fn holds_back(self, ends: ConnectionEnds, receiver: Option<usize>) -> bool {
         match self {
             Self::Silent(member) | Self::Refused(member) => ends.contains(&Some(member)),
@@ -61,22 +62,23 @@ impl Cut {
     }
 }
 
-/// The lines of a cluster.
+/// The proxies for the peer connections of a cluster.
 pub(crate) struct PeerLines {
     ends: Arc<LineEnds>,
-    /// One task for each member; all end with this value.
+    /// One listener task for each member. Dropping this value stops them.
     _listeners: JoinSet<()>,
 }
 
 struct LineEnds {
     cut_off: watch::Sender<Option<Cut>>,
-    /// Calls that were refused.
+    /// The number of connections that were refused.
     refused: watch::Sender<u64>,
     pids: watch::Sender<Vec<Option<u32>>>,
 }
 
 impl PeerLines {
-    /// Opens a line for each pair of ports: where the others call, and where the member listens.
+    /// Starts a proxy for each pair of ports: the port that other members dial, and the port on
+    /// which the member listens.
     pub(crate) async fn open(ports: &[(u16, u16)]) -> io::Result<Self> {
         let pids = watch::Sender::new(vec![None; ports.len()]);
         let (cut_off, refused) = (watch::Sender::new(None), watch::Sender::new(0));
@@ -94,17 +96,18 @@ impl PeerLines {
         self.ends.pids.send_modify(|pids| pids[member] = pid);
     }
 
-    /// Cuts a member off from the others; with `None`, no member is cut off.
+    /// Applies a network fault, or heals the network if `cut` is `None`.
     pub(crate) fn cut_off(&self, cut: Option<Cut>) {
         self.ends.cut_off.send_replace(cut);
     }
 
-    /// Refuses a member's connections until the others have called it so often.
+    /// Refuses a member's connections, and waits until the other members have tried to connect
+    /// `calls` times.
     pub(super) async fn refuse(&self, member: usize, calls: u64) {
         let mut refused = self.ends.refused.subscribe();
         let enough = *refused.borrow() + calls;
         self.cut_off(Some(Cut::Refused(member)));
-        // An error means that the lines end.
+        // An error means that the proxies are shutting down.
         refused.wait_for(|refused| *refused >= enough).await.map(drop).unwrap_or_default();
     }
 }
@@ -121,12 +124,13 @@ async fn listen(listener: TcpListener, to_port: u16, to: usize, ends: Arc<LineEn
         let from = member_with((caller.port(), called.port()), &pids.borrow_and_update());
         let members = [from, Some(to)];
         let cut_off = ends.cut_off.subscribe();
-        // A broken connection is the members' business: they open another.
+        // Errors on a proxied connection are ignored, because the members reconnect.
         connections.spawn(async move {
             tokio::select! {
                 biased;
                 () = refused(cut_off.clone(), members) => {}
-                // A cut would miss the connection of an unknown process, which must connect again.
+                // A partition would miss a connection from an unknown process. Close it when the
+                // PIDs change, so that the process reconnects and is identified.
                 Ok(()) = pids.changed(), if members[0].is_none() => {}
                 result = pass(stream, to_port, members, cut_off) => drop(result),
             }
@@ -135,16 +139,16 @@ async fn listen(listener: TcpListener, to_port: u16, to: usize, ends: Arc<LineEn
     }
 }
 
-/// Returns once connections between these members are refused.
+/// Waits until connections between these members are refused.
 async fn refused(mut cut_off: watch::Receiver<Option<Cut>>, members: ConnectionEnds) {
     let refuses = |cut: &Option<Cut>| cut.is_some_and(|cut| cut.closes(members));
     if cut_off.wait_for(refuses).await.is_err() {
-        // The lines end with the cluster.
+        // The sender is dropped with the cluster, which also stops this task.
         std::future::pending::<()>().await;
     }
 }
 
-/// Passes bytes on in both directions while neither member is cut off.
+/// Forwards bytes in both directions, pausing while a partition blocks them.
 async fn pass(
     from: TcpStream,
     to_port: u16,
@@ -189,7 +193,7 @@ async fn wait_for_line(
     cut_off.wait_for(is_there).await.map(drop).map_err(io::Error::other)
 }
 
-/// The member whose process has the socket with these local and remote ports.
+/// Returns the member whose process owns the socket with these local and remote ports.
 fn member_with(ports: (u16, u16), pids: &[Option<u32>]) -> Option<usize> {
     let inode = (0..TABLE_READS_MAX).find_map(|_| {
         let table = std::fs::read_to_string("/proc/net/tcp").ok()?;
@@ -199,13 +203,15 @@ fn member_with(ports: (u16, u16), pids: &[Option<u32>]) -> Option<usize> {
     pids.iter().position(|pid| pid.is_some_and(|pid| has_file(pid, &socket)))
 }
 
-/// Finds a socket in the kernel's table. Connections to different ports can share a local port.
+/// Returns the inode of a socket from the kernel's table. Both ports are compared, because
+/// connections to different ports can share a local port.
 fn find_inode(table: &str, (local, remote): (u16, u16)) -> Option<&str> {
     let [local, remote] = [local, remote].map(|port| format!("0100007F:{port:04X}"));
     table.lines().find_map(|line| {
         let mut fields = line.split_whitespace().skip(1);
         let is_wanted = fields.next()? == local && fields.next()? == remote;
-        // The state, the queues, the timer, the retries, the user and the timeout come first.
+        // The inode follows six fields: the state, the queues, the timer, the retries, the user and
+        // the timeout.
         is_wanted.then(|| fields.nth(6))?
     })
 }
@@ -235,7 +241,7 @@ mod tests {
         let listens = server.local_addr().expect("bound").port();
         let called = programs::free_ports(1).expect("a port")[0];
         let lines = PeerLines::open(&[(called, listens), (0, 1)]).await.expect("open");
-        // The test itself is the second member.
+        // The test process acts as the second member.
         lines.know(1, Some(std::process::id()));
         lines.cut_off(Some(Cut::Silent(1)));
         let mut client = TcpStream::connect(("127.0.0.1", called)).await.expect("it answers");

@@ -16,20 +16,20 @@ use rand_chacha::ChaCha8Rng;
 use serde::Serialize;
 
 const MUTANTS_PER_HISTORY: usize = 20;
-/// Each operation of unknown outcome can double the search in an illegal history, so a mutant keeps
-/// only this many of the recorded ones.
+/// The maximum number of recorded operations with unknown outcome that a mutant keeps. Each such
+/// operation can double the search in an illegal history.
 const UNKNOWN_MAX: usize = 4;
 /// A mutation takes a value or a time from an operation that is at most this far away.
 const NEIGHBOR_DISTANCE: usize = 4;
 
-/// The result of a comparison.
+/// The result of comparing the verdicts of the two checkers.
 #[derive(Debug, Default)]
 pub(super) struct VerdictComparison {
-    /// Histories that both checkers accept.
+    /// The number of histories that both checkers accept.
     pub(super) linearizable: usize,
-    /// Histories that both checkers reject.
+    /// The number of histories that both checkers reject.
     pub(super) illegal: usize,
-    /// Each of the other histories, with both verdicts.
+    /// A description of each history on which the checkers disagree, with both verdicts.
     pub(super) disagreements: Vec<String>,
 }
 

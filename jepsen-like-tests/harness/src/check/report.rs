@@ -1,7 +1,7 @@
-//! What a check did and found, and how that is printed on a terminal.
+//! The report of a check: its rounds and findings, and their terminal output.
 //!
-//! Invariant: the report names no more than what was measured; a promise that was broken is shown
-//! with the operations that show it.
+//! Invariant: the report claims only what was measured, and each violated guarantee is shown with
+//! the operations that demonstrate it.
 //!
 //! Must not know: how anything was found.
 
@@ -17,36 +17,36 @@ use super::timeline::Timeline;
 use super::traffic::Evidence;
 use crate::rounds::client::RoundLoad;
 
-/// Lines that show a finding on a terminal.
+/// The maximum number of counterexample lines printed for a finding on a terminal.
 const SHOWN_LINES_MAX: usize = 8;
 
-/// All of a check.
+/// The complete results of a check.
 #[derive(Debug, Default)]
 pub(super) struct CheckReport {
-    /// What was checked: `etcd 3.4.23, 3 members on this machine`.
+    /// A description of the checked cluster, such as `etcd 3.4.23, 3 members on this machine`.
     pub(super) subject: String,
-    /// The command that does it again.
+    /// The command that repeats the check.
     pub(super) again: String,
     pub(super) rounds: Vec<RoundReport>,
     /// Each leader with the time from which it led; `None` means no leader.
     pub(super) leaders: Vec<(u64, Option<String>)>,
     pub(super) timeline: Timeline,
-    /// The promises that were checked at least once.
+    /// The guarantees that were checked at least once.
     pub(super) checked: BTreeSet<Promise>,
-    /// Why the check ended early.
+    /// The error that ended the check early, if any.
     pub(super) error: Option<String>,
     pub(super) counts: CheckCounts,
-    /// With the number of the round, or the name of the scenario.
+    /// The findings, each with the name of its round or scenario.
     pub(super) findings: Vec<(String, Finding)>,
 }
 
-/// A round or a scenario.
+/// The results of one round or scenario.
 #[derive(Debug, Default)]
 pub(super) struct RoundReport {
     pub(super) name: String,
-    /// What was done to the cluster.
+    /// A description of the action performed on the cluster.
     pub(super) what: String,
-    /// From when to when that took, in nanoseconds.
+    /// The start and the end of the fault, in nanoseconds.
     pub(super) fault_ns: (u64, u64),
     /// The beginning and the end of the whole round, in nanoseconds.
     pub(super) span_ns: (u64, u64),
@@ -55,7 +55,7 @@ pub(super) struct RoundReport {
     pub(super) findings: usize,
 }
 
-/// How much was checked.
+/// The numbers of operations, watches, leases and transactions that were checked.
 #[derive(Debug, Default, Clone, PartialEq, Eq)]
 pub(super) struct CheckCounts {
     pub(super) answered: usize,
@@ -65,14 +65,15 @@ pub(super) struct CheckCounts {
     pub(super) progress: usize,
     pub(super) compactions: u64,
     pub(super) leases: usize,
-    /// Transactions over several keys, by their outcome.
+    /// The numbers of multi-key transactions, by outcome.
     pub(super) committed: usize,
     pub(super) aborted: usize,
     pub(super) unknown: usize,
 }
 
 impl CheckReport {
-    /// Adds what the clients of a round did; gives the longest time without an acknowledged write.
+    /// Adds a round's client activity to the counts and the timeline. Returns the longest time
+    /// without an acknowledged write.
     pub(super) fn count(&mut self, evidence: &Evidence) -> u64 {
         self.plot_responses(&evidence.operations);
         let counts = &mut self.counts;
@@ -117,7 +118,7 @@ impl CheckReport {
         load.take_errors().iter().for_each(|error| self.timeline.add_error(error));
     }
 
-    /// Adds a round and says how it went.
+    /// Adds a round to the report, and prints its result.
     pub(super) fn add(&mut self, round: RoundReport, findings: Vec<Finding>) {
         let verdict = match findings.len() {
             0 => "right".to_owned(),
@@ -133,7 +134,7 @@ impl CheckReport {
         self.rounds.push(round);
     }
 
-    /// The findings of each promise.
+    /// Returns the findings grouped by guarantee.
     pub(super) fn by_promise(&self) -> BTreeMap<Promise, Vec<&(String, Finding)>> {
         let mut by_promise: BTreeMap<_, Vec<_>> = BTreeMap::new();
         for found in &self.findings {
@@ -142,10 +143,10 @@ impl CheckReport {
         by_promise
     }
 
-    /// The end of the report on a terminal.
+    /// Returns the summary that is printed at the end of a check.
     pub(super) fn summary(&self) -> String {
         let mut text = "\n".to_owned();
-        // Scenarios do a few things, one after the other.
+        // Scenarios run only a few sequential steps and record no counts.
         if self.counts != CheckCounts::default() {
             let _ = writeln!(text, "Checked: {}.", self.counts.says());
             let _ = writeln!(text, "Transactions: {}.", self.counts.describe_transactions());
@@ -173,7 +174,7 @@ impl CheckReport {
 }
 
 impl CheckCounts {
-    /// In words, without a full stop.
+    /// Describes the counts in a phrase without a final period.
     pub(super) fn says(&self) -> String {
         let Self { answered, unanswered, watches, events, progress, compactions, leases, .. } =
             self;
@@ -184,7 +185,7 @@ impl CheckCounts {
         )
     }
 
-    /// Describes the transactions over several keys, without a full stop.
+    /// Describes the multi-key transactions in a phrase without a final period.
     pub(super) fn describe_transactions(&self) -> String {
         let Self { committed, aborted, unknown, .. } = self;
         format!("{committed} committed, {aborted} aborted, {unknown} with unknown outcome")
@@ -195,7 +196,7 @@ fn kinds(watch: &WatchRecord) -> impl Iterator<Item = &ResponseKind> {
     watch.responses.iter().map(|response| &response.kind)
 }
 
-/// The longest time between two acknowledged writes.
+/// Returns the longest time between two acknowledged writes.
 fn longest_gap(operations: &[Operation]) -> u64 {
     let writes = operations.iter().filter(|operation| operation.action.writes());
     let mut times: Vec<u64> = writes.filter_map(|operation| operation.returned_ns).collect();
@@ -203,7 +204,7 @@ fn longest_gap(operations: &[Operation]) -> u64 {
     times.windows(2).map(|pair| pair[1] - pair[0]).max().unwrap_or(0)
 }
 
-/// A text in lines of at most a hundred characters.
+/// Wraps a text into lines of at most 100 characters.
 fn wrapped(text: &str, indent: &str) -> String {
     let (mut wrapped, mut line) = (String::new(), indent.to_owned());
     for word in text.split(' ') {

@@ -1,7 +1,7 @@
-//! A cluster that others use: it is checked without being broken.
+//! Checks a running cluster that others use, without injecting faults.
 //!
-//! Invariants: no request writes but below the prefix, which held no key before; the prefix is
-//! removed however the check ends; history is not compacted, no member is asked for its hash.
+//! Invariants: requests write only below the prefix, which was empty before. The prefix is removed
+//! however the check ends. History is not compacted, and no member's hash is requested.
 //!
 //! Must not know: how a checker decides.
 
@@ -27,17 +27,18 @@ use crate::access::ClientAccess;
 use crate::pause;
 use crate::trust::Trust;
 
-/// Clients that read and write, and how long each waits between two requests: few hundred a second.
+/// The number of clients that read and write, and each client's delay between requests. Together
+/// they send a few hundred requests per second.
 const CLIENTS: (usize, Duration) = (4, Duration::from_millis(10));
-/// How long, unless it is said.
+/// The default duration of the check.
 const SECONDS: u64 = 10;
-/// Seconds of one round.
+/// The maximum duration of one round.
 const ROUND_SECONDS_MAX: u64 = 10;
-/// How long the removal of the prefix is tried.
+/// How long the removal of the prefix is retried.
 const REMOVAL_PATIENCE: Duration = Duration::from_secs(15);
-/// How long an answer may take before the clients start and after they have ended.
+/// The timeout of the setup and cleanup requests.
 const ANSWER_DEADLINE: Duration = Duration::from_secs(5);
-/// A request that was sent when a client ended may be carried out so much later.
+/// How long after a client has stopped its last request may still take effect.
 const LATE_REQUEST: Duration = Duration::from_secs(3);
 
 /// Checks the cluster behind the endpoints.
@@ -56,7 +57,7 @@ pub(super) async fn run(arguments: &CheckArguments, report: &mut CheckReport) ->
     use_and_remove(&sites, &prefix, (arguments.seed, seconds), interrupted, report).await
 }
 
-/// The endpoints, which have answered, and a prefix that no key has.
+/// Connects to the endpoints, and returns them with a prefix that no key uses.
 pub(super) async fn prepare(arguments: &CheckArguments) -> Result<(Vec<Site>, String)> {
     let prefix = arguments.prefix.clone().unwrap_or_else(|| {
         let number: u32 = rand::rng().random();
@@ -74,7 +75,7 @@ pub(super) async fn prepare(arguments: &CheckArguments) -> Result<(Vec<Site>, St
     Ok((sites, prefix))
 }
 
-/// Uses the cluster for some seconds, or until it is interrupted, and removes the prefix.
+/// Runs clients against the cluster for some seconds or until interrupted, then removes the prefix.
 pub(super) async fn use_and_remove(
     sites: &[Site],
     prefix: &str,
@@ -119,7 +120,7 @@ async fn use_for(
         let load = Arc::clone(&traffic.load);
         let began_ns = load.now_ns();
         let time = Duration::from_secs(seconds) / u32::try_from(rounds)?;
-        // Either way the round ends as it should.
+        // The round ends normally both on timeout and on an interrupt.
         let _ = tokio::time::timeout(time, interrupted.wait_for(|interrupted| *interrupted)).await;
         let evidence = traffic.finish().await?;
         let gap_ns = report.count(&evidence);
@@ -140,7 +141,8 @@ async fn use_for(
     Ok(())
 }
 
-/// Becomes true on the first SIGINT or SIGTERM. On the second, the program exits at once.
+/// Returns a flag that becomes true on the first SIGINT or SIGTERM. On the second signal, the
+/// program exits immediately.
 fn interrupts(prefix: &str) -> Result<watch::Receiver<bool>> {
     let (sender, interrupted) = watch::channel(false);
     let (mut int, mut term) = (signal(SignalKind::interrupt())?, signal(SignalKind::terminate())?);
@@ -157,7 +159,7 @@ fn interrupts(prefix: &str) -> Result<watch::Receiver<bool>> {
     Ok(interrupted)
 }
 
-/// The endpoints, each of which has answered.
+/// Connects to each endpoint, and logs in if a user is given.
 async fn reach(arguments: &CheckArguments) -> Result<Vec<Site>> {
     let trust = trust(arguments);
     let mut accesses = Vec::new();
@@ -190,7 +192,8 @@ async fn reach(arguments: &CheckArguments) -> Result<Vec<Site>> {
     Ok(named.map(|(name, access)| Site { name: name.clone(), access }).collect())
 }
 
-/// The last cause says the most: `Connection refused` rather than `transport error`.
+/// Builds the error for an unreachable endpoint from the root cause, which is the most informative:
+/// `Connection refused` rather than `transport error`.
 fn unreachable(endpoint: &str, error: &anyhow::Error) -> anyhow::Error {
     anyhow::anyhow!("{endpoint} cannot be reached: {}", error.root_cause())
 }
@@ -203,7 +206,7 @@ async fn log_in(access: &ClientAccess, name: &str, password: &str) -> Result<Str
     }
 }
 
-/// Whom the flags believe.
+/// Returns the TLS settings from the command-line flags.
 fn trust(arguments: &CheckArguments) -> Trust {
     Trust {
         cacert: arguments.cacert.clone(),
@@ -212,7 +215,7 @@ fn trust(arguments: &CheckArguments) -> Trust {
     }
 }
 
-/// How many keys begin so.
+/// Returns the number of keys with this prefix.
 pub(super) async fn count(site: &Site, prefix: &str) -> Result<i64> {
     let (key, range_end) = range_bytes(&below(prefix));
     let request = RangeRequest { key, range_end, count_only: true, ..RangeRequest::default() };

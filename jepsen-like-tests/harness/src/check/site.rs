@@ -1,4 +1,4 @@
-//! An endpoint with the name that people know it by.
+//! A cluster endpoint with a human-readable name.
 
 use anyhow::{Context as _, Result};
 use proto::etcdserverpb::StatusRequest;
@@ -6,16 +6,16 @@ use services::etcdserverpb::maintenance_client::MaintenanceClient;
 
 use crate::access::ClientAccess;
 
-/// A member as its clients know it.
+/// A member as seen by its clients: a name and a way to connect.
 #[derive(Debug, Clone)]
 pub(super) struct Site {
-    /// `m1`, or the endpoint as it was given.
+    /// The member's display name: `m1`, or the endpoint as it was given.
     pub(super) name: String,
-    /// The way to it.
+    /// The settings for connecting to the member.
     pub(super) access: ClientAccess,
 }
 
-/// What a member says of itself.
+/// The status that a member reports about itself.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct SiteStatus {
     pub(super) version: String,
@@ -25,7 +25,7 @@ pub(super) struct SiteStatus {
 }
 
 impl Site {
-    /// Asks the member who it is and who leads.
+    /// Requests the member's version, its ID and the leader's ID.
     pub(super) async fn status(&self) -> Result<SiteStatus> {
         let mut client = MaintenanceClient::new(self.access.dial().await?);
         let mut request = tonic::Request::new(StatusRequest {});

@@ -1,10 +1,10 @@
-//! The store's changes in their order, assembled from the events of several watches while the
-//! history behind them is compacted.
+//! The ordered history of the store's changes, assembled from the events of several watches while
+//! older history is being compacted.
 //!
 //! Invariant: no compaction goes beyond [`StoreOrder::complete_to`], so that no change is lost to
 //! all watches at once.
 //!
-//! Must not know: who watches.
+//! Must not know: the watchers.
 
 use std::collections::BTreeMap;
 use std::sync::{Mutex, MutexGuard, PoisonError};
@@ -19,7 +19,8 @@ pub(crate) struct StoreOrder {
 
 #[derive(Debug)]
 struct OrderState {
-    /// Whether every revision must be there: no other client writes, and all keys are watched.
+    /// Whether every revision must be present, which holds if no other client writes and all keys
+    /// are watched.
     is_whole: bool,
     first: i64,
     by_revision: BTreeMap<i64, (u64, Vec<StoreChange>)>,
@@ -28,12 +29,13 @@ struct OrderState {
 }
 
 impl StoreOrder {
-    /// The order of all keys from a revision on.
+    /// Creates a history of all keys, starting at revision `first`.
     pub(crate) fn of_all_keys(first: i64) -> Self {
         Self::new(first, true)
     }
 
-    /// The order of some keys from a revision on, while others write to other keys.
+    /// Creates a history of a subset of keys, starting at revision `first`, while other clients
+    /// write to other keys.
     pub(crate) fn of_some_keys(first: i64) -> Self {
         Self::new(first, false)
     }
@@ -63,17 +65,17 @@ impl StoreOrder {
         }
     }
 
-    /// Whether every revision must be there.
+    /// Returns whether the history must contain every revision.
     pub(crate) fn is_whole(&self) -> bool {
         self.inner().is_whole
     }
 
-    /// The revision up to which no change is missing.
+    /// Returns the revision up to which no change is missing.
     pub(crate) fn complete_to(&self) -> i64 {
         self.inner().complete_to
     }
 
-    /// The newest revision that deletes a key, of those up to which no change is missing.
+    /// Returns the latest revision that deletes a key, within the gap-free part of the history.
     pub(crate) fn newest_delete(&self) -> Option<i64> {
         let inner = self.inner();
         let deletes = |changes: &[StoreChange]| changes.iter().any(|change| change.value.is_none());
@@ -81,18 +83,19 @@ impl StoreOrder {
         complete.find(|(_, (_, changes))| deletes(changes)).map(|(revision, _)| *revision)
     }
 
-    /// The revision of the last compaction; 0 before the first.
+    /// Returns the revision of the last compaction, or 0 before the first.
     pub(crate) fn compacted(&self) -> i64 {
         self.inner().compacted
     }
 
-    /// Notes a compaction that the store has acknowledged.
+    /// Records a compaction that the store has acknowledged.
     pub(crate) fn note_compaction(&self, revision: i64) {
         let mut inner = self.inner();
         inner.compacted = inner.compacted.max(revision);
     }
 
-    /// When a watch received the key's first delete, and the revision of that delete.
+    /// Returns the time at which a watch received the key's first delete, and the revision of that
+    /// delete.
     pub(crate) fn delete_of(&self, key: &str) -> Option<(u64, i64)> {
         let inner = self.inner();
         inner.by_revision.iter().find_map(|(revision, (at_ns, changes))| {
@@ -101,7 +104,7 @@ impl StoreOrder {
         })
     }
 
-    /// All changes, in order.
+    /// Returns all changes in revision order.
     pub(crate) fn changes(&self) -> Vec<StoreChange> {
         self.inner().by_revision.values().flat_map(|(_, changes)| changes).cloned().collect()
     }

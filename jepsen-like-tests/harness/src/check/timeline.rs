@@ -6,12 +6,12 @@ use std::collections::BTreeMap;
 
 use crate::rounds::client::RequestError;
 
-/// When a run outgrows this many slices, each slice becomes twice as long.
+/// The maximum number of time slices. When a run needs more, the slice length doubles.
 const SLICES_MAX: u64 = 256;
 const FIRST_SLICE_NS: u64 = 25_000_000;
 /// A latency is rounded down to this many leading bits, which loses less than 4 %.
 const LATENCY_BITS: u32 = 6;
-/// How many different error messages are counted separately.
+/// The maximum number of distinct error messages that are counted separately.
 const MESSAGES_MAX: usize = 20;
 const OTHER_MESSAGES: &str = "(other messages)";
 
@@ -29,9 +29,9 @@ pub(super) struct Timeline {
 pub(super) struct TimeSlice {
     /// For each rounded latency in nanoseconds, the number of responses.
     latencies: BTreeMap<u64, u64>,
-    /// Errors of requests that changed nothing.
+    /// The number of failed requests that certainly changed nothing.
     pub(super) failed: u64,
-    /// Errors of writes that may have taken effect.
+    /// The number of failed writes that may have taken effect.
     pub(super) unknown: u64,
 }
 

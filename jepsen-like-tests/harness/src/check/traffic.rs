@@ -1,10 +1,10 @@
-//! What clients do in a round: reads, writes, transactions, watches, leases and compactions at
-//! once, and the responses that they have received by its end.
+//! The client traffic of a round: concurrent reads, writes, transactions, watches, leases and
+//! compactions, and the responses that the clients received.
 //!
 //! Invariants: each record is complete when [`Traffic::finish`] returns; a compaction never goes
-//! beyond what the watches have received.
+//! beyond the revisions that the watches have received.
 //!
-//! Must not know: which fault is on, and what is right.
+//! Must not know: which fault is active, and which results are correct.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -32,25 +32,26 @@ use crate::rounds::lists::{ListClients, ListIsolation};
 
 /// Time between two compactions.
 const BETWEEN_COMPACTIONS: Duration = Duration::from_millis(150);
-/// How far behind the newest revision a compaction may be.
+/// The maximum number of revisions by which a compaction trails the latest revision.
 const COMPACTED_BEHIND_MAX: i64 = 100;
 /// How long watches may take to receive a round's last revision.
 const WATCH_PATIENCE: Duration = Duration::from_secs(20);
 /// How long a member may take to accept a write when a round is over.
 const WRITE_PATIENCE: Duration = Duration::from_secs(30);
 
-/// What a round's traffic is made of.
+/// The configuration of a round's traffic.
 pub(super) struct TrafficPlan {
     pub(super) sites: Vec<Site>,
-    /// What times count from.
+    /// The instant from which all recorded times are measured.
     pub(super) clock: Instant,
-    /// What all keys begin with.
+    /// The prefix of all keys.
     pub(super) prefix: String,
     pub(super) seed: u64,
     pub(super) round: u64,
-    /// Clients that read and write, and how long each waits between two operations.
+    /// The number of clients that read and write, and the pause of each between two operations.
     pub(super) clients: (usize, Duration),
-    /// Whether the cluster is ours alone: all keys are watched, and history is compacted.
+    /// Whether the harness is the cluster's only user, so that all keys are watched and history is
+    /// compacted.
     pub(super) is_alone: bool,
     pub(super) compacts: bool,
 }
@@ -67,7 +68,7 @@ pub(super) struct Evidence {
     pub(super) compactions: u64,
 }
 
-/// Ends the clients of a load with itself, however a round ends.
+/// A guard that stops the load's clients when dropped, however the round ends.
 struct StopsLoad(Arc<RoundLoad>);
 
 impl Drop for StopsLoad {
@@ -76,7 +77,7 @@ impl Drop for StopsLoad {
     }
 }
 
-/// Traffic under way.
+/// The running clients of a round.
 pub(super) struct Traffic {
     pub(super) load: Arc<RoundLoad>,
     _stops: StopsLoad,
@@ -92,7 +93,7 @@ pub(super) struct Traffic {
 }
 
 impl Traffic {
-    /// Starts all clients on a cluster that is quiet.
+    /// Starts all clients on an idle cluster.
     pub(super) async fn start(plan: TrafficPlan) -> Result<Self> {
         let TrafficPlan { sites, clock, prefix, seed, round, .. } = plan;
         let (count, between) = plan.clients;
@@ -187,7 +188,7 @@ impl Traffic {
     }
 }
 
-/// Puts a key once through each member; gives the last revision.
+/// Puts a key once through each member, and returns the last revision.
 pub(super) async fn write_through_all(sites: &[Site], key: &str) -> Result<i64> {
     let mut last = 0;
     for site in sites {
@@ -203,7 +204,7 @@ pub(super) async fn write_through_all(sites: &[Site], key: &str) -> Result<i64> 
     Ok(last)
 }
 
-/// Compacts again and again, mostly at a delete; gives how often.
+/// Compacts repeatedly, mostly at a delete revision, and returns the number of compactions.
 async fn compact_often(
     sites: Vec<Site>,
     load: Arc<RoundLoad>,
@@ -229,7 +230,7 @@ async fn compact_often(
     done
 }
 
-/// Compacts at a revision; `physical` waits until its data is gone.
+/// Compacts at a revision. With `physical`, waits until the compacted data has been removed.
 pub(super) async fn compact(site: &Site, revision: i64, physical: bool) -> Result<()> {
     let mut request = tonic::Request::new(CompactionRequest { revision, physical });
     request.set_timeout(Duration::from_secs(5));

@@ -1,9 +1,9 @@
 //! A watch stream with one or more watches, each of which keeps a record for the checker.
 //!
-//! Invariants: nothing is read from the stream but by [`WatchStream::next`]; each record holds all
-//! responses that concern its watch, in order.
+//! Invariants: only [`WatchStream::next`] reads from the stream; each record holds all responses
+//! for its watch, in order.
 //!
-//! Must not know: what is right.
+//! Must not know: which results are correct.
 
 use std::time::Instant;
 
@@ -21,25 +21,26 @@ use tokio_stream::wrappers::ReceiverStream;
 
 use crate::access::ClientLine;
 
-/// Requests that may wait to be sent.
+/// The maximum number of requests waiting to be sent on the stream.
 const REQUESTS_MAX: usize = 64;
-/// Bytes of a value that are noted.
+/// The maximum number of bytes of a value that are recorded.
 const NOTED_BYTES_MAX: usize = 32;
 
-/// An open stream.
+/// An open watch stream that records its responses.
 pub(crate) struct WatchStream {
     member: String,
     clock: Instant,
     requests: mpsc::Sender<WatchRequest>,
     responses: tonic::Streaming<WatchResponse>,
-    /// The watch with id `n` is at `n - 1`.
+    /// The record of each watch. The watch with ID `n` is at index `n - 1`.
     records: Vec<WatchRecord>,
 }
 
 impl WatchStream {
     /// Opens a stream with one watch on it.
     ///
-    /// `start_revision` 0 is everything from now on; `clock` is what times count from.
+    /// A `start_revision` of 0 watches from the current revision. Recorded times are measured from
+    /// `clock`.
     pub(crate) async fn open(
         line: ClientLine,
         member: &str,
@@ -48,7 +49,7 @@ impl WatchStream {
         asks_progress: bool,
     ) -> Result<Self> {
         let (requests, outgoing) = mpsc::channel(REQUESTS_MAX);
-        // A server need not answer before it has got something.
+        // Queue the request first: a server need not respond before it has received a request.
         requests.send(creation(&keys, start_revision, 1)).await?;
         if asks_progress {
             requests.send(progress()).await?;
@@ -61,7 +62,7 @@ impl WatchStream {
         Ok(stream)
     }
 
-    /// Asks for another watch on the same stream.
+    /// Requests another watch on the same stream.
     pub(crate) async fn watch(&mut self, keys: KeyRange, start_revision: i64) -> Result<()> {
         let id = i64::try_from(self.records.len() + 1)?;
         self.requests.send(creation(&keys, start_revision, id)).await?;
@@ -69,12 +70,12 @@ impl WatchStream {
         Ok(())
     }
 
-    /// Asks how far the watches are.
+    /// Sends a progress request for the stream's watches.
     pub(crate) async fn ask_progress(&self) -> Result<()> {
         Ok(self.requests.send(progress()).await?)
     }
 
-    /// Reads the next response into the records; gives what it said.
+    /// Reads the next response, adds it to the records and returns it.
     ///
     /// *Errors*: the stream has ended.
     ///
@@ -88,12 +89,13 @@ impl WatchStream {
         Ok(record)
     }
 
-    /// What the watches have received so far.
+    /// Returns the responses that each watch has received so far.
     pub(crate) fn records(&self) -> &[WatchRecord] {
         &self.records
     }
 
-    /// Ends the stream; each watch had to receive every event up to `complete_to`.
+    /// Closes the stream and returns its records. Each watch must have received every event up to
+    /// `complete_to`.
     pub(crate) fn end(self, complete_to: i64) -> Vec<WatchRecord> {
         self.records.into_iter().map(|record| WatchRecord { complete_to, ..record }).collect()
     }
@@ -105,9 +107,9 @@ impl WatchStream {
     }
 }
 
-/// All keys that begin with a text.
+/// Returns the range of all keys with a prefix.
 pub(crate) fn below(prefix: &str) -> KeyRange {
-    // Keys of the harness are ASCII: the next character is one byte higher.
+    // The harness's keys are ASCII, so the next character is one byte higher.
     let to = prefix.char_indices().next_back().map(|(at, last)| {
         let next = char::from_u32(u32::from(last) + 1).unwrap_or(char::MAX);
         format!("{}{next}", &prefix[..at])
@@ -115,7 +117,7 @@ pub(crate) fn below(prefix: &str) -> KeyRange {
     KeyRange { from: prefix.to_owned(), to }
 }
 
-/// The first key and the end of a range, as etcd's requests spell them.
+/// Returns the `key` and `range_end` of a range, as encoded in etcd's requests.
 pub(crate) fn range_bytes(keys: &KeyRange) -> (Bytes, Bytes) {
     let from = if keys.from.is_empty() { "\0" } else { &keys.from };
     let to = keys.to.as_deref().unwrap_or("\0");
@@ -132,7 +134,7 @@ fn note(records: &mut [WatchRecord], watch_id: i64, response: &ResponseRecord) {
             }
             watch.responses.push(response.clone());
         }
-        // Without an id it is for all watches that the stream has by then.
+        // A response without a watch ID applies to all watches created on the stream so far.
         None => {
             let created = records.iter_mut().filter(|watch| !watch.responses.is_empty());
             created.for_each(|watch| watch.responses.push(response.clone()));
@@ -151,7 +153,8 @@ fn progress() -> WatchRequest {
     WatchRequest { request_union: Some(RequestUnion::ProgressRequest(WatchProgressRequest {})) }
 }
 
-/// *Errors*: the watch was cancelled for another reason than a compaction.
+/// Classifies a watch response. *Errors*: the watch was canceled for a reason other than
+/// compaction.
 fn kind(response: &WatchResponse) -> Result<ResponseKind> {
     if response.compact_revision > 0 {
         return Ok(ResponseKind::Compacted(response.compact_revision));
@@ -176,7 +179,7 @@ fn change(event: &Event) -> Option<StoreChange> {
     })
 }
 
-/// A value as records keep it: of a long one only the beginning and the length.
+/// Formats a value for a record. A long value is reduced to its beginning and its length.
 pub(crate) fn noted_value(value: &[u8]) -> String {
     match value.get(..NOTED_BYTES_MAX) {
         Some(beginning) if value.len() > NOTED_BYTES_MAX => {

@@ -1,10 +1,10 @@
-//! Watches that go on where their stream broke, and the many that are opened while a round runs:
-//! from now, from the past, exactly at the last compaction, and from revisions still to come.
+//! Watches that resume after their stream breaks, and the additional watches opened during a round:
+//! at the current revision, in the past, exactly at the last compaction, and at future revisions.
 //!
-//! Invariants: each stream keeps records of its own; a watch ends when it has received the round's
-//! last revision, or when the round's patience has run out.
+//! Invariants: each stream keeps its own records; a watch ends when it has received the round's
+//! last revision, or when the round's timeout has expired.
 //!
-//! Must not know: what is right.
+//! Must not know: which results are correct.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -23,36 +23,37 @@ use crate::pause;
 use crate::process::POLL;
 use crate::rounds::client::RoundLoad;
 
-/// Watches that are opened while a round runs, besides one on each member from its beginning.
+/// The maximum number of watches opened during a round, in addition to the initial watch on each
+/// member.
 const OPENED_MAX: usize = 16;
-/// Time between two of them.
+/// The interval between opening two additional watches.
 const BETWEEN_OPENED: Duration = Duration::from_millis(120);
-/// How long a slow reader waits before it reads on.
+/// How long a slow reader waits before reading the next response.
 const SLOW_READER: Duration = Duration::from_millis(30);
-/// Responses with events between two requests for progress.
+/// The number of responses with events between two progress requests.
 const ANSWERS_PER_REQUEST: u32 = 8;
-/// How far beyond the newest revision a watch may begin.
+/// The maximum number of revisions after the latest revision at which a watch may start.
 const AHEAD_MAX: i64 = 60;
-/// How far behind it.
+/// The maximum number of revisions before the latest revision at which a watch may start.
 const BEHIND_MAX: i64 = 300;
 
 /// When the watches of a round end.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum WatchEnd {
-    /// Not yet.
+    /// The watches keep running.
     Open,
-    /// When the watch has received this revision.
+    /// Each watch ends when it has received this revision.
     AtRevision(i64),
-    /// At once; the watch should have received this revision by now.
+    /// Each watch ends immediately; it should already have received this revision.
     Overdue(i64),
 }
 
-/// What one watch is for and how it behaves.
+/// The keys, start revision and behaviour of one watch.
 pub(super) struct WatchPlan {
     pub(super) site: Site,
     pub(super) clock: Instant,
     pub(super) keys: KeyRange,
-    /// 0 is from now on.
+    /// The revision at which the watch starts; 0 means the current revision.
     pub(super) start_revision: i64,
     pub(super) asks_progress: bool,
     pub(super) reads_slowly: bool,
@@ -61,7 +62,8 @@ pub(super) struct WatchPlan {
 }
 
 impl WatchPlan {
-    /// Follows the keys until the end; gives a record for each stream that it took.
+    /// Watches the keys until the round ends, reconnecting as needed. Returns one record for each
+    /// stream used.
     pub(super) async fn follow(mut self, mut end: watch::Receiver<WatchEnd>) -> Vec<WatchRecord> {
         let mut records = Vec::new();
         loop {
@@ -92,7 +94,8 @@ impl WatchPlan {
         WatchStream::open(access.dial().await?, name, self.clock, asked, self.asks_progress).await
     }
 
-    /// Reads until the end or until the stream breaks; returns the revision that was due by then.
+    /// Reads until the round ends or the stream breaks. If the round ended, returns the revision
+    /// that the watch had to reach.
     async fn read(
         &self,
         stream: &mut WatchStream,
@@ -145,11 +148,11 @@ impl WatchPlan {
     }
 }
 
-/// Where a watch goes on after its stream.
+/// Returns the revision at which a watch resumes after its stream ended.
 fn resumes_at(record: &WatchRecord) -> i64 {
     match record.responses.last().map(|response| &response.kind) {
         Some(ResponseKind::Compacted(revision)) => *revision,
-        // The watch was to start at the current revision, and the server never answered.
+        // The watch was to start at the current revision, and the server never responded.
         _ if record.start_revision == 0 => 0,
         _ => record.start_revision.max(record.last_revision() + 1),
     }
@@ -173,7 +176,7 @@ pub(super) async fn open_many(
             2 => (newest - random.random_range(0..BEHIND_MAX)).max(order.compacted()),
             _ => order.compacted(),
         };
-        // Not all keys, but always the one that is written last.
+        // Watch only some keys, but always include the key that is written last.
         let from = format!("{}k{}", load.prefix(), random.random_range(0..9));
         let all = super::watch_stream::below(load.prefix());
         let plan = WatchPlan {

@@ -1,7 +1,8 @@
-//! Client programs that talk to three members, and may ask for a rolling restart.
+//! Runs client programs against a three-member cluster, with rolling restarts on request.
 //!
-//! A program gets its scenario, the endpoints and one more argument. After it prints the line
-//! `restart`, each member is stopped with SIGTERM and started again, and the program gets a line.
+//! A program's arguments are its scenario, the endpoints and one more value. When it prints the
+//! line `restart`, each member is stopped with SIGTERM and started again, and the program then
+//! receives a line on standard input.
 //!
 //! Must not know: what a program does.
 
@@ -16,19 +17,19 @@ use tokio::process::Command;
 use super::{ClientsOutcome, compare};
 use crate::process::{self, Member, Programs, ServerKind};
 
-/// How long a program may take. Its own timeouts are shorter, and report more.
+/// How long a program may take. The program's own timeouts are shorter and give more detail.
 const PROGRAM_TIMEOUT: Duration = Duration::from_secs(360);
 
 /// One run of a program on a fresh cluster.
 #[derive(Debug)]
 pub(super) struct ClusterScenario {
     pub(super) name: &'static str,
-    /// The folder in the cache, and the command in it.
+    /// The program's folder in the cache, from which the command is run.
     language: &'static str,
     command: &'static [&'static str],
-    /// The last argument; the path of a member's unix socket if `None`.
+    /// The program's last argument. If `None`, the path of a member's Unix socket is passed.
     argument: Option<&'static str>,
-    /// Whether etcd must give the same lines. Otherwise only Engram runs.
+    /// Whether the output is compared with a run against etcd. Otherwise only Engram is tested.
     is_compared: bool,
 }
 
@@ -109,7 +110,8 @@ impl ClusterScenario {
     }
 }
 
-/// Runs the program, restarts the members when it asks, and returns its other lines.
+/// Runs the program, restarts the members when the program requests it, and returns its other
+/// output lines.
 async fn drive(mut command: Command, members: &mut [Member]) -> Result<Vec<String>> {
     let mut program =
         command.stdin(Stdio::piped()).stdout(Stdio::piped()).kill_on_drop(true).spawn()?;

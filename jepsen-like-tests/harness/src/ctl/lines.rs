@@ -1,16 +1,17 @@
-//! The command lines that both programs get.
+//! The command lines that are run with both etcdctl and `engram ctl`.
 //!
-//! Invariant: each line is written for a server that has seen all lines before it; `$LEASE` and
-//! `$MEMBER` are the ids that the program's own server gave last.
+//! Invariant: each line assumes that the server has seen all earlier lines; `$LEASE` and `$MEMBER`
+//! are the IDs that the program's own server returned last.
 
-/// One line for both programs.
+/// One command line that is run with both programs.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct CtlLine {
-    /// The words, parted by blanks; `''` is an empty one.
+    /// The arguments, separated by spaces. `''` stands for an empty argument.
     pub(super) words: &'static str,
-    /// What is typed.
+    /// The text passed on standard input.
     pub(super) input: &'static str,
-    /// Whether etcdctl prints a line of text for `-w json` and all others, and the answer is here.
+    /// Whether etcdctl prints a sentence in every output format, while `engram ctl` prints the
+    /// response in the requested format.
     pub(super) better: bool,
 }
 
@@ -22,7 +23,8 @@ const fn typed(words: &'static str, input: &'static str) -> CtlLine {
     CtlLine { words, input, better: false }
 }
 
-/// etcdctl prints its sentence whatever the format; a document is what was asked for.
+/// Creates a line for which etcdctl prints a sentence regardless of the format, while `engram ctl`
+/// honors the format.
 const fn better(words: &'static str) -> CtlLine {
     CtlLine { words, input: "", better: true }
 }
@@ -32,7 +34,7 @@ const BRANCHES: &str =
 const COMPARES: &str =
     "ver(\"a\") > \"0\"\nval(\"a\") != \"x\"\ncreate(\"none\") = \"0\"\n\nget a\n\n\n";
 
-/// Each is run in every format.
+/// The command lines to compare. Each is run in every output format.
 pub(super) const LINES: &[CtlLine] = &[
     line("put a 1"),
     line("put a 2 --prev-kv"),
@@ -136,7 +138,7 @@ pub(super) const LINES: &[CtlLine] = &[
     better("compaction 5"),
     line("compaction 5"),
     line("get a --rev 2"),
-    // As Go quotes them.
+    // A value with special characters, which must be quoted as Go quotes them.
     typed("put quoted", "\"a\\b\"\t\u{1b}[1m\u{a0}grün\u{202e}\n東e\u{301}\u{7f}\u{0}"),
     line("get quoted"),
     line("get quoted --hex"),

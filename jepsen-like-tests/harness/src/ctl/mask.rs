@@ -1,6 +1,8 @@
-//! What two runs of one line may differ in: ids, addresses, times, and positions in the log.
+//! Masks the parts of a command's output that may differ between two runs: IDs, addresses, times
+//! and log positions.
 
-/// The text with those parts replaced.
+/// Returns a command's output with IDs, addresses, times and log positions replaced by
+/// placeholders.
 pub(super) fn mask(words: &str, text: &str) -> String {
     // The hash covers lease ids, which differ.
     let figures: &[usize] = match words {
@@ -16,14 +18,14 @@ pub(super) fn mask(words: &str, text: &str) -> String {
     lines.collect::<Vec<_>>().join("\n")
 }
 
-/// A line of fields without some of them.
+/// Masks the fields at the given positions in a comma-separated line.
 fn without(figures: &[usize], line: &str) -> String {
     let fields = line.split(", ").enumerate();
     let fields = fields.map(|(at, field)| if figures.contains(&at) { "<figure>" } else { field });
     fields.collect::<Vec<_>>().join(", ")
 }
 
-/// The text with each local port masked.
+/// Returns the line with each loopback address and port masked.
 fn ports(line: &str) -> String {
     const HOST: &str = "127.0.0.1:";
     let mut parts = line.split(HOST);
@@ -35,14 +37,15 @@ fn ports(line: &str) -> String {
     masked
 }
 
-/// Fields of JSON whose numbers are the server's own affair.
+/// The JSON fields whose numbers are specific to each server.
 const FIGURES: [&str; 6] =
     ["raftIndex", "raftAppliedIndex", "dbSize", "dbSizeInUse", "took", "hash"];
 
-/// The same of `-w fields`.
+/// The fields of `-w fields` output whose numbers are specific to each server.
 const SHOWN: [&str; 6] = ["RaftIndex", "RaftAppliedIndex", "DBSize", "DBSizeInUse", "Hash", "Took"];
 
-/// A protobuf message as text, with its ids masked; `None` if the bytes are not a valid message.
+/// Formats a protobuf message as text, with its IDs masked. Returns `None` if the bytes are not a
+/// valid message.
 pub(super) fn message(bytes: &[u8]) -> Option<String> {
     let mut rest = bytes;
     let mut fields = Vec::new();
@@ -57,7 +60,8 @@ pub(super) fn message(bytes: &[u8]) -> Option<String> {
                 let length = usize::try_from(varint(&mut rest)?).ok()?;
                 let inner = rest.get(..length)?;
                 rest = &rest[length..];
-                // Text that happens to be a message is one on both sides.
+                // A string that happens to parse as a message does so for both programs, so the
+                // comparison still holds.
                 message(inner).filter(|_| !inner.is_empty()).unwrap_or_else(|| quoted(inner))
             }
             _ => return None,
@@ -67,7 +71,7 @@ pub(super) fn message(bytes: &[u8]) -> Option<String> {
     (fields.len() < 1000).then(|| format!("{{{}}}", fields.join(" ")))
 }
 
-/// Smaller numbers are no ids.
+/// The smallest number that is treated as an ID.
 const ID_MIN: u64 = 1 << 40;
 
 fn quoted(bytes: &[u8]) -> String {
@@ -98,7 +102,8 @@ fn tokens(line: &str, ttl_counts_down: bool) -> String {
         let is_ttl = masked.ends_with("\"ttl\":") || masked.ends_with("\"TTL\" : ");
         let token =
             if is_ttl && ttl_counts_down { "<figure>".to_owned() } else { one(&masked, token) };
-        // An id is padded to sixteen digits, and one in sixteen begins with a zero.
+        // An ID is padded to sixteen characters, and one ID in sixteen has a leading zero, so
+        // remove the padding.
         if token == "<id>" {
             masked
                 .truncate(masked.trim_end_matches(' ').len() + usize::from(masked.ends_with(' ')));
@@ -109,8 +114,8 @@ fn tokens(line: &str, ttl_counts_down: bool) -> String {
     masked
 }
 
-/// What stands before an id in `-w fields` and in JSON, where it is not padded: some begin with
-/// several zeros.
+/// The text that precedes an ID in `-w fields` and JSON output. IDs are not padded there, so
+/// leading zeros can make them several digits shorter.
 const ID_FIELDS: [&str; 6] = [
     "\"ClusterID\" : ",
     "\"MemberID\" : ",

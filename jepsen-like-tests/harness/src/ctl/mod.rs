@@ -1,7 +1,7 @@
-//! `engram ctl` beside etcdctl: the same command lines, each program at a real etcd of its own, and
-//! the outputs and exit codes compared in every format that etcdctl has for programs.
+//! Compares `engram ctl` with etcdctl. Both run the same command lines, each against its own etcd,
+//! and their outputs and exit codes are compared in every machine-readable format of etcdctl.
 //!
-//! Invariant: both servers are the real etcd, so that only the programs can differ.
+//! Invariant: both servers are etcd, so only the programs can differ.
 //!
 //! Must not know: how either program works.
 
@@ -33,7 +33,7 @@ struct CtlSide<'a> {
     member: String,
 }
 
-/// What a command line came to.
+/// The exit code and masked output of a command.
 #[derive(Debug, PartialEq, Eq)]
 struct CtlOutcome {
     code: Option<i32>,
@@ -63,14 +63,15 @@ impl UnusedExceptions {
         Self(ACCEPTED.iter().map(|(what, _)| *what).chain(lines).collect())
     }
 
-    /// Returns one finding for each of them.
+    /// Returns one finding for each exception that matched nothing.
     #[must_use]
     pub fn findings(&self) -> Vec<String> {
         self.0.iter().map(|what| format!("this exception matched nothing: {what}")).collect()
     }
 }
 
-/// Runs all lines; how many are alike, and what differs.
+/// Runs all command lines with both programs. Returns the number that match, and a description of
+/// each difference.
 pub async fn run(
     etcdctl: (&Path, &str),
     engram: (&Path, &str),
@@ -135,7 +136,7 @@ fn accepted_by(
     }
 }
 
-/// etcdctl's exit code for a format that an answer does not have.
+/// etcdctl's exit code if a command does not support the requested output format.
 const BAD_FEATURE: i32 = 4;
 
 impl CtlSide<'_> {
@@ -146,7 +147,7 @@ impl CtlSide<'_> {
             "$MEMBER" => self.member.clone(),
             word => word.to_owned(),
         });
-        // Called by that name, ours takes etcdctl's place.
+        // When invoked under the name `etcdctl`, the Engram binary acts as etcdctl.
         let mut child = Command::new(self.program)
             .arg0("etcdctl")
             .args(words)
@@ -160,7 +161,7 @@ impl CtlSide<'_> {
             .spawn()
             .with_context(|| format!("starting {}", self.program.display()))?;
         if let Some(mut input) = child.stdin.take() {
-            // A program that does not read has closed it, which is its affair.
+            // Ignore write errors: a program that does not read its input may have closed it.
             drop(input.write_all(line.input.as_bytes()).await);
         }
         let output = tokio::time::timeout(DEADLINE, child.wait_with_output())
@@ -175,7 +176,7 @@ impl CtlSide<'_> {
         Ok(CtlOutcome { code: output.status.code(), text })
     }
 
-    /// Keeps the ids that later lines name.
+    /// Saves the lease and member IDs from a command's output, for use in later lines.
     fn learn(&mut self, line: &CtlLine, text: &str) {
         let in_fields = text.split_once("\"ID\" : ");
         let found = if let Some((_, after)) = in_fields.or(text.split_once("\"ID\":")) {
@@ -194,7 +195,7 @@ impl CtlSide<'_> {
     }
 }
 
-/// Whether this line prints an id that later lines use.
+/// Returns whether this line prints an ID that later lines use.
 fn teaches(line: &CtlLine) -> bool {
     matches!(line.words, "lease grant 300" | "member list")
 }

@@ -1,6 +1,7 @@
-//! `member replace` at the real etcd: a dead member, then the leader, under a reader's eyes.
+//! Tests `engram ctl member replace` against an etcd cluster, replacing first a dead member and
+//! then the leader.
 //!
-//! Invariant: what was written before is there behind each replacement, at every member.
+//! Invariant: data written earlier is still present on every member after each replacement.
 
 use std::path::Path;
 use std::process::{ExitStatus, Stdio};
@@ -16,7 +17,7 @@ use crate::process::{self, Member, POLL, Programs, ServerKind, free_ports};
 /// How long a replacement may take.
 const DEADLINE: Duration = Duration::from_secs(90);
 
-/// Replaces a dead member and then the leader; what is wrong, if anything.
+/// Replaces a dead member and then the leader, and returns any problems found.
 pub async fn run(programs: &Programs, folder: &Path) -> Result<Vec<String>> {
     let mut members =
         process::cluster(programs, ServerKind::Etcd, folder, 3, &["--unsafe-no-fsync"])?;
@@ -29,7 +30,7 @@ pub async fn run(programs: &Programs, folder: &Path) -> Result<Vec<String>> {
     let mut findings = Vec::new();
     let ctl = Ctl { program: &programs.engram };
     ctl.well(members[0].client_url(), &["put", "kept", "v"]).await?;
-    // Each time another one goes: first a dead one, then the leader.
+    // Replace a different member each time: first a dead member, then the leader.
     members[2].kill()?;
     let new = ctl.replace(programs, folder, &members[..2], "m2", "new-a").await?;
     members[2] = new;
@@ -78,7 +79,7 @@ impl Ctl<'_> {
         Ok(String::from_utf8_lossy(&output.stdout).into_owned())
     }
 
-    /// The id of the member that leads.
+    /// Returns the ID of the leader.
     async fn leader(&self, endpoints: &str) -> Result<String> {
         let began = Instant::now();
         loop {
@@ -94,7 +95,8 @@ impl Ctl<'_> {
         }
     }
 
-    /// Starts the replacement, starts the new member as it says, and waits for the end.
+    /// Starts `member replace`, starts the new member with the printed `--initial-cluster`, and
+    /// waits for the command to finish.
     async fn replace(
         &self,
         programs: &Programs,
@@ -156,13 +158,13 @@ impl Ctl<'_> {
     }
 }
 
-/// The value that the printed command has for the new member.
+/// Reads the `--initial-cluster` value from the start command that is printed for the new member.
 async fn initial_cluster<R: AsyncRead + Unpin>(
     lines: &mut tokio::io::Lines<BufReader<R>>,
 ) -> Result<String> {
     let mut text = String::new();
     while let Some(line) = lines.next_line().await? {
-        // The line of the state has a flag that begins alike.
+        // Match the trailing space, because `--initial-cluster-state` has the same prefix.
         if let Some(value) = line.trim().strip_prefix("--initial-cluster ") {
             return Ok(value.to_owned());
         }

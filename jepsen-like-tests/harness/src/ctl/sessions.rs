@@ -1,5 +1,5 @@
-//! `engram ctl` for longer than its token lives: locks, elections, renewals, watches and mirrors at
-//! servers that forget a token after two seconds.
+//! Tests `engram ctl` commands that outlive their auth token: locks, elections, lease renewals,
+//! watches and mirrors, against servers whose tokens expire after two seconds.
 //!
 //! Must not know: how a token is obtained.
 
@@ -17,19 +17,19 @@ use crate::process::{self, Programs, ServerKind};
 /// The flag that sets the servers' token lifetime; `IDLE` is longer than that lifetime.
 const FORGETFUL: [&str; 2] = ["--auth-token-ttl", "2"];
 const IDLE: Duration = Duration::from_secs(5);
-/// How many there are.
+/// The number of session scenarios.
 pub const COUNT: u64 = 5;
-/// How long anything may take beyond that.
+/// How long a step may take in addition to the idle time.
 const DEADLINE: Duration = Duration::from_secs(15);
 
-/// Runs all of it at a server of this kind; what is wrong.
+/// Runs all session scenarios against a server of the given kind, and returns the failures.
 pub async fn run(programs: &Programs, folder: &Path, kind: ServerKind) -> Result<Vec<String>> {
     let mut server = process::cluster(programs, kind, folder, 1, &FORGETFUL)?.remove(0);
     server.start()?;
     server.ready().await?;
     let ctl = Ctl { program: &programs.engram, endpoint: server.client_url() };
     for words in ["user add root:secret", "user grant-role root root", "auth enable"] {
-        // The role is made with authentication itself.
+        // Ignore failures: the `root` role is only created when authentication is enabled.
         let _ = ctl.words(words).output().await?;
     }
     let (locked, led, renewed, watched, mirrored) =
@@ -66,7 +66,7 @@ impl Ctl<'_> {
         command
     }
 
-    /// What it prints, when it ends well in time.
+    /// Runs a command and returns its output. Fails if the command fails or times out.
     async fn well(&self, mut command: Command) -> Result<String> {
         let output = tokio::time::timeout(IDLE + DEADLINE, command.output());
         let output = output.await.context("it does not end")??;
@@ -81,7 +81,7 @@ impl Ctl<'_> {
     }
 }
 
-/// A command that goes on.
+/// A long-running command whose output is read line by line.
 struct OpenCommand {
     child: Child,
     lines: Lines<BufReader<ChildStdout>>,
@@ -99,7 +99,7 @@ impl OpenCommand {
         line.await.context("it says nothing")??.context("it ended")
     }
 
-    /// Reads until a line holds this.
+    /// Reads output until a line contains `wanted`.
     async fn until(&mut self, wanted: &str) -> Result<()> {
         let began = Instant::now();
         while !self.line().await?.contains(wanted) {
@@ -111,7 +111,8 @@ impl OpenCommand {
     }
 }
 
-/// The lease is renewed after three seconds and revoked in the end, so that nothing is left.
+/// Checks that a lock's lease is renewed after three seconds and revoked at the end, leaving no key
+/// behind.
 async fn lock(ctl: &Ctl<'_>) -> Result<()> {
     let idle = IDLE.as_secs().to_string();
     ctl.well(ctl.command(&["lock", "m", "--ttl", "9", "--", "sleep", &idle])).await?;
@@ -121,7 +122,7 @@ async fn lock(ctl: &Ctl<'_>) -> Result<()> {
     }
 }
 
-/// Who listens reads the new leader with the token of the beginning.
+/// Checks that an election listener reports a new leader after its initial token has expired.
 async fn election(ctl: &Ctl<'_>) -> Result<()> {
     let mut listener = ctl.open("elect e -l")?;
     pause(IDLE).await;
@@ -132,7 +133,7 @@ async fn election(ctl: &Ctl<'_>) -> Result<()> {
 async fn renewals(ctl: &Ctl<'_>) -> Result<()> {
     let granted = ctl.well(ctl.words("lease grant 9")).await?;
     let lease = granted.split(' ').nth(1).context("a lease")?.to_owned();
-    // Each comes three seconds behind the one before.
+    // The renewals arrive three seconds apart.
     let mut renewal = ctl.open(&format!("lease keep-alive {lease}"))?;
     for _ in 0..3 {
         renewal.until("keepalived").await?;
@@ -140,7 +141,8 @@ async fn renewals(ctl: &Ctl<'_>) -> Result<()> {
     Ok(())
 }
 
-/// What is watched goes on, and a watch that is asked for later on the same stream begins.
+/// Checks that an existing watch continues after the token expires, and that a new watch can then
+/// start on the same stream.
 async fn watch(ctl: &Ctl<'_>) -> Result<()> {
     let mut watch = ctl.open("watch w")?;
     let mut typed = ctl.words("watch -i");
@@ -170,7 +172,7 @@ async fn write_on(ctl: &Ctl<'_>) -> Result<()> {
     }
 }
 
-/// What is written at the source long after the last write is at the destination soon.
+/// Checks that a mirror promptly copies a write that follows a long idle period.
 async fn mirror(ctl: &Ctl<'_>) -> Result<()> {
     let prefixes = "--prefix s/ --dest-prefix d/";
     let user = "--dest-user root --dest-password secret";

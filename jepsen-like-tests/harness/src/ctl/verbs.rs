@@ -1,18 +1,20 @@
-//! Whether `engram ctl` has every verb and every flag that etcdctl has: each program is asked for
-//! its help, verb by verb.
+//! Checks that `engram ctl` has every subcommand and flag of etcdctl, by comparing the help output
+//! of each subcommand.
 //!
-//! Must not know: any verb or flag by name, but those that are understood and not shown.
+//! Must not know: any subcommand or flag by name, except the hidden flags.
 
 use std::path::Path;
 
 use anyhow::{Result, bail, ensure};
 use tokio::process::Command;
 
-/// Understood by `engram ctl` and not shown: what others can see, or what is refused with a reason.
+/// The flags that `engram ctl` accepts but hides from its help, because they expose data to other
+/// users or are rejected with an explanation.
 pub(super) const HIDDEN: &[&str] =
     &["del --range", "user add --new-user-password", "options --write-out"];
 
-/// Compares the trees; how many verbs and flags are there, and what is missing.
+/// Compares the two command trees. Returns the number of subcommands and flags present, and a list
+/// of the missing ones.
 pub async fn run(etcdctl: &Path, engram: &Path) -> Result<(u64, Vec<String>)> {
     let (mut there, mut missing) = (0, Vec::new());
     let mut open = vec![Vec::<String>::new()];
@@ -66,7 +68,8 @@ async fn help(program: &Path, first: &[&str], verb: &[String]) -> Result<String>
     Ok(String::from_utf8_lossy(&output.stdout).into_owned())
 }
 
-/// The verbs below this one: the indented lines behind each headline of commands.
+/// Returns the subcommands in a help text: the indented lines after each heading that ends in
+/// "commands".
 fn verbs(help: &str) -> Vec<String> {
     let mut found = Vec::new();
     let mut inside = false;
@@ -83,7 +86,7 @@ fn verbs(help: &str) -> Vec<String> {
     found
 }
 
-/// The long flags behind a headline, up to the next one.
+/// Returns the long flags listed between a heading and the next heading of a help text.
 fn flags(help: &str, headline: &str) -> Vec<String> {
     let behind = help.lines().skip_while(|line| *line != headline).skip(1);
     let lines = behind.take_while(|line| line.is_empty() || line.starts_with(' '));

@@ -1,7 +1,7 @@
-//! One call as the name of its RPC and the bytes of its request, with what the descriptors say
-//! about both.
+//! A gRPC call as an RPC name and request bytes, with helpers that interpret both through the
+//! protobuf descriptors.
 //!
-//! Must not know: how it is sent.
+//! Must not know: how a call is sent.
 
 use std::fmt;
 use std::sync::OnceLock;
@@ -14,19 +14,20 @@ use prost_reflect::{
 };
 use serde_json::Value;
 
-/// Member ids are each cluster's own: a request has this, and a member's number more, instead.
+/// The base of placeholder member IDs. Real IDs differ between clusters, so a request uses this
+/// value plus the member's number.
 pub(crate) const MEMBER: u64 = 9_000_001;
 
-/// The same for the member that was added last.
+/// The placeholder ID of the member that was added last.
 pub(crate) const ADDED: u64 = 9_000_100;
 
-/// What has an id of a member in it, in requests and in answers.
+/// The request and response fields that contain a member ID.
 pub(crate) const MEMBER_FIELDS: [&str; 4] = ["ID", "memberID", "targetID", "member_id"];
 
-/// One call.
+/// A gRPC call that is sent to both servers.
 #[derive(Clone, PartialEq)]
 pub struct DiffCall {
-    /// `package.Service/Method`
+    /// The RPC name, in the form `package.Service/Method`.
     pub rpc: &'static str,
     /// The request's bytes.
     pub request: Bytes,
@@ -50,7 +51,7 @@ impl DiffCall {
     }
 }
 
-/// Everything that etcd's services say.
+/// Returns the descriptors of all etcd services and their messages.
 pub(crate) fn pool() -> &'static DescriptorPool {
     static POOL: OnceLock<DescriptorPool> = OnceLock::new();
     POOL.get_or_init(|| {
@@ -58,14 +59,14 @@ pub(crate) fn pool() -> &'static DescriptorPool {
     })
 }
 
-/// The RPC of this name.
+/// Returns the descriptor of the RPC with this name.
 pub(crate) fn method(rpc: &str) -> Result<MethodDescriptor> {
     let (service, name) = rpc.split_once('/').context("an RPC's name has a slash")?;
     let service = pool().get_service_by_name(service).with_context(|| rpc.to_owned())?;
     service.methods().find(|method| method.name() == name).with_context(|| rpc.to_owned())
 }
 
-/// Every RPC there is.
+/// Returns the names of all RPCs.
 pub(crate) fn rpcs() -> Vec<String> {
     let services = pool().services();
     let of = |service: prost_reflect::ServiceDescriptor| {
@@ -79,13 +80,14 @@ pub(crate) fn decoded(descriptor: MessageDescriptor, bytes: &[u8]) -> Result<Dyn
     Ok(DynamicMessage::decode(descriptor, bytes)?)
 }
 
-/// As JSON with the names and the 64-bit numbers of etcd's gateway; what is zero is left out.
+/// Converts a message to JSON with the field names and 64-bit number format of etcd's gateway. Zero
+/// values are omitted.
 pub(crate) fn value(message: &DynamicMessage) -> Result<Value> {
     let options = SerializeOptions::new().use_proto_field_name(true);
     Ok(message.serialize_with_options(serde_json::value::Serializer, &options)?)
 }
 
-/// The message that JSON says.
+/// Parses a message from its JSON form.
 pub(crate) fn read(descriptor: MessageDescriptor, value: &Value) -> Result<DynamicMessage> {
     Ok(DynamicMessage::deserialize(descriptor, value)?)
 }

@@ -1,7 +1,7 @@
-//! The cells of a run: members × authentication × what is spoken, each a conversation with fresh
-//! clusters.
+//! The test matrix of a differential run: cluster size × authentication × protocol. Each cell is
+//! one conversation (request sequence) with fresh clusters.
 //!
-//! Must not know: what is asked.
+//! Must not know: which requests are sent.
 
 use std::path::Path;
 
@@ -11,25 +11,25 @@ use clap::ValueEnum;
 use super::{ConversationOutcome, ConversationPlan, run};
 use crate::process::{self, Member, Programs, ServerKind};
 
-/// Which RPCs a conversation is about.
+/// The set of RPCs that a conversation uses.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
 pub enum Rpcs {
-    /// Every one.
+    /// All RPCs.
     All,
-    /// Those on keys, leases and watches.
+    /// Only the key-value, lease and watch RPCs.
     Keys,
 }
 
 /// Whether authentication is on.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
 pub enum Auth {
-    /// Never.
+    /// Authentication is never enabled.
     Off,
-    /// Soon, and most of the time.
+    /// Authentication is enabled early and stays enabled most of the time.
     On,
 }
 
-/// What is spoken.
+/// The protocol in which requests are sent.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
 pub enum WireProtocol {
     /// gRPC.
@@ -46,28 +46,28 @@ fn members(text: &str) -> Result<usize, String> {
     }
 }
 
-/// Which cells are wanted; what is not said is every one.
+/// Selects the cells of the test matrix to run. An omitted option selects all of its values.
 #[derive(Debug, Clone, Copy, clap::Args)]
 pub struct CellFilter {
-    /// Members of each cluster: 1 or 3.
+    /// The number of members in each cluster: 1 or 3.
     #[arg(long, value_parser = members)]
     members: Option<usize>,
-    /// Authentication.
+    /// Whether to run with authentication.
     #[arg(long)]
     auth: Option<Auth>,
-    /// What is spoken.
+    /// The protocol in which requests are sent.
     #[arg(long)]
     wire: Option<WireProtocol>,
-    /// The RPCs; `keys` alone is one member, without authentication, over gRPC.
+    /// The RPCs to test. On its own, `keys` runs one member, without authentication, over gRPC.
     #[arg(long, default_value = "all")]
     rpcs: Rpcs,
-    /// Prints every turn with etcd's answer.
+    /// Print every request with etcd's response.
     #[arg(long)]
     trace: bool,
 }
 
 impl CellFilter {
-    /// The cells.
+    /// Returns the plan of each selected cell.
     #[must_use]
     pub fn plans(&self) -> Vec<ConversationPlan> {
         let keys_only = self.rpcs == Rpcs::Keys;
@@ -100,7 +100,7 @@ impl CellFilter {
     }
 }
 
-/// The arguments that ask for this cell alone.
+/// Returns the command-line arguments that select only this cell.
 fn arguments(plan: ConversationPlan) -> String {
     let auth = if plan.auth { "on" } else { "off" };
     let wire = if plan.json { "json" } else { "grpc" };
@@ -108,9 +108,10 @@ fn arguments(plan: ConversationPlan) -> String {
     format!("--members {} --auth {auth} --wire {wire}{rpcs}", plan.members)
 }
 
-/// One conversation with fresh clusters; true when they agree. Prints how it went.
+/// Runs one conversation against fresh etcd and Engram clusters and prints the result. Returns true
+/// if they agree.
 ///
-/// *Errors*: only what keeps the cell from being run.
+/// *Errors*: only failures that prevent the cell from running.
 pub async fn converse(
     programs: &Programs,
     plan: ConversationPlan,

@@ -1,6 +1,6 @@
-//! Holds the conversation with both servers and compares.
+//! Sends the same sequence of requests to both servers and compares the responses.
 //!
-//! Must not know: how steps are drawn.
+//! Must not know: how steps are generated.
 
 use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
@@ -19,47 +19,48 @@ use super::talk::{ConversationPlan, Talk, Turn};
 use super::who::CallerKind;
 use crate::process;
 
-/// A request that takes longer is a difference of its own.
+/// The timeout for a response. Exceeding it counts as a difference.
 const ANSWER_DEADLINE: Duration = Duration::from_secs(30);
 
-/// How long etcd may take after its start until it is as it stays: lets its members be changed, and
-/// has written its version.
+/// How long etcd may take after startup to allow membership changes and to write its storage
+/// version.
 const SETTLED_DEADLINE: Duration = Duration::from_secs(20);
 
-/// Steps between two quiet points.
+/// The number of steps between two quiet points, at which the watch streams are drained and
+/// compared.
 const QUIET_EVERY: u64 = 50;
 
-/// The first thing the two servers did not agree on.
+/// The first difference between the two servers.
 #[derive(Debug)]
 pub struct Difference {
     /// The step's number, from 0.
     pub step: u64,
-    /// What was asked.
+    /// The request that was sent.
     pub request: String,
-    /// What the real etcd answered.
+    /// etcd's response.
     pub etcd: String,
-    /// What Engram answered.
+    /// Engram's response.
     pub engram: String,
 }
 
-/// How a conversation went.
+/// The statistics and result of a conversation.
 #[derive(Debug, Default)]
 pub struct ConversationOutcome {
     /// Requests sent to each server.
     pub requests: u64,
-    /// The RPCs that were asked for.
+    /// The RPCs that were called.
     pub rpcs: BTreeSet<&'static str>,
-    /// Watch lines compared.
+    /// The number of watch output lines that were compared.
     pub watch_lines: u64,
-    /// HashKV answers compared.
+    /// The number of HashKV responses that were compared.
     pub hashes: u64,
-    /// Where it ended early, if it did.
+    /// The difference that ended the conversation early, if any.
     pub difference: Option<Difference>,
 }
 
-/// Holds `steps` steps drawn from `seed` with two fresh clusters.
+/// Runs `steps` steps generated from `seed` against two fresh clusters.
 ///
-/// *Errors*: only what keeps the runner from working; a difference is an outcome.
+/// *Errors*: only failures of the runner itself; a difference is part of the outcome.
 pub async fn run(
     etcd_urls: &[&str],
     engram_urls: &[&str],
@@ -95,7 +96,7 @@ pub async fn run(
         }
     }
     outcome.difference = settle(&mut peers, at, steps, &mut outcome).await?;
-    // One more revision, so that the hash is not asked for at just the compacted one.
+    // Write one more revision, so that the hash is not requested at exactly the compacted revision.
     let last = DiffStep::Put(PutRequest { key: "last".into(), ..PutRequest::default() });
     for step in [last, DiffStep::HashKv(0)] {
         if outcome.difference.is_none() && (at.revision > at.compacted || is_put(&step)) {
@@ -111,8 +112,8 @@ fn is_put(step: &DiffStep) -> bool {
     matches!(step, DiffStep::Put(_))
 }
 
-/// A compaction and a hash are met at rest: what a catching-up watch sees of them is open. So is
-/// what opens the streams again.
+/// Returns whether the watches must be caught up before this step. That applies to compactions and
+/// hashes, whose effect on a lagging watch is unspecified, and to steps that reopen the streams.
 fn is_at_rest(step: &DiffStep) -> bool {
     match step {
         DiffStep::Compact(_) | DiffStep::HashKv(_) => true,
@@ -123,7 +124,7 @@ fn is_at_rest(step: &DiffStep) -> bool {
     }
 }
 
-/// Takes the turn with both and compares the answers; moves the position.
+/// Sends one turn to both servers, compares the responses and updates the position.
 async fn take_turn(
     peers: &mut [DiffPeer; 2],
     turn: &Turn,
@@ -155,11 +156,11 @@ async fn take_turn(
     Ok(None)
 }
 
-/// Both answers; `None` when the turn cannot be compared now.
+/// Returns the responses of both servers, or `None` if the turn cannot be compared now.
 async fn ask_both(peers: &mut [DiffPeer; 2], turn: &Turn) -> Result<Option<[PeerAnswer; 2]>> {
     match &turn.step {
         DiffStep::Queue(call, place) => return queue::ask(peers, turn, call, place).await,
-        // It would wait for a leader.
+        // Skip Observe on an election without a leader, because it would block.
         DiffStep::Observe(request) => {
             let queue = [request.name.as_ref(), b"/"].concat();
             if peers[0].queue(&queue).await?.is_empty() {
@@ -212,25 +213,28 @@ async fn take_settled(
     Ok(answer)
 }
 
-/// Whether the status reports a storage version that does not yet match the program's version.
+/// Returns whether the status reports a storage version that does not yet match the server's
+/// version.
 fn is_of_the_start(status: &Bytes) -> bool {
     let status = StatusResponse::decode(status.clone()).unwrap_or_default();
     let written = status.storage_version.rsplit_once('.').map_or("", |(minor, _)| minor);
     written.is_empty() || !status.version.starts_with(written)
 }
 
-/// Waits until both servers delivered all they have, then compares each watch.
+/// Waits until both servers have delivered all watch events, then compares each watch.
 async fn settle(
     peers: &mut [DiffPeer; 2],
     at: ConversationPosition,
     number: u64,
     outcome: &mut ConversationOutcome,
 ) -> Result<Option<Difference>> {
-    // The answer to a revoke does not include the revision that it created, so ask for it.
+    // The response to a revoke does not include the revision that it created, so query the
+    // revision.
     let revision = peers[0].revision().await?.max(at.revision);
     for stream in 0..STREAMS {
         for (peer, name) in peers.iter().zip(["etcd", "engram"]) {
-            // The last stream holds watches of the future, which a progress answer may not pass.
+            // The last stream holds watches at future revisions, which can block a progress
+            // response.
             if stream + 1 < STREAMS {
                 let context = || format!("{name}, stream {stream}, step {number}");
                 peer.streams[stream].quiet(revision).await.with_context(context)?;
@@ -249,7 +253,8 @@ async fn settle(
     settle_future(peers, number, outcome).await
 }
 
-/// Watches of the future owe the same lines, but nothing says when: they are waited for.
+/// Compares the watches at future revisions. They must deliver the same lines, but there is no
+/// completion signal, so this polls until they match.
 async fn settle_future(
     peers: &mut [DiffPeer; 2],
     number: u64,

@@ -1,10 +1,10 @@
-//! Draws requests: mostly sensible, often at an edge, sometimes wrong.
+//! Generates random requests: mostly ordinary, often edge cases, sometimes invalid.
 //!
-//! Few keys, few leases and revisions near the present and the compacted one, so that requests
-//! meet.
+//! It uses few keys, few leases, and revisions near the current and the compacted revision, so that
+//! requests interact.
 //!
-//! Invariants: the same seed and the same revisions give the same requests. Leases get fixed ids
-//! and more time than a run takes, so that no clock enters the conversation.
+//! Invariants: the same seed and the same revisions give the same requests. Leases get fixed IDs
+//! and TTLs longer than a run, so that time does not affect the results.
 //!
 //! Must not know: how requests are sent or compared.
 
@@ -19,36 +19,36 @@ use rand_chacha::ChaCha8Rng;
 
 pub use super::step::{DiffStep, Move, WaiterPlace};
 
-/// Watch streams held open beside the conversation; the last is for starts in the future and for
-/// compacted ones.
+/// The number of watch streams kept open during a conversation. The last is for watches that start
+/// at future or compacted revisions.
 pub const STREAMS: usize = 3;
 
-/// The deepest nesting of transactions drawn.
+/// The maximum nesting depth of generated transactions.
 const TXN_DEPTH_MAX: u32 = 3;
 
-/// Where the conversation stands.
+/// The current and the compacted revision during a conversation.
 #[derive(Debug, Clone, Copy, Default)]
 pub struct ConversationPosition {
-    /// The revision of the last answer.
+    /// The revision of the last response.
     pub revision: i64,
     /// The revision of the last compaction that succeeded.
     pub compacted: i64,
 }
 
-/// Draws steps from a seed.
+/// Generates random steps from a seed.
 #[derive(Debug)]
 pub struct Generator {
     random: ChaCha8Rng,
 }
 
 impl Generator {
-    /// The generator of this seed.
+    /// Creates a generator with this seed.
     #[must_use]
     pub fn new(seed: u64) -> Self {
         Self { random: ChaCha8Rng::seed_from_u64(seed) }
     }
 
-    /// The next step.
+    /// Generates the next step.
     pub fn step(&mut self, at: ConversationPosition) -> DiffStep {
         match self.random.random_range(0..1000) {
             0..230 => DiffStep::Range(self.range(at)),
@@ -102,7 +102,7 @@ impl Generator {
         }
     }
 
-    /// A range end: none, everything, a key that may lie before the start.
+    /// Generates a range end: none, all keys, or a key that may sort before the start.
     fn range_end(&mut self) -> Vec<u8> {
         match self.random.random_range(0..6) {
             0 | 1 => Vec::new(),
@@ -137,7 +137,8 @@ impl Generator {
         }
     }
 
-    /// Never one that may have been compacted at; see `MASKS`.
+    /// Generates a revision for HashKV, never one at which a compaction may have happened; see
+    /// `MASKS`.
     fn hashed_revision(&mut self, at: ConversationPosition) -> i64 {
         match self.revision(at) {
             0 if at.revision == at.compacted => at.revision + 1,
@@ -231,7 +232,8 @@ impl Generator {
 
     fn operation(&mut self, at: ConversationPosition, depth: u32) -> RequestOp {
         let request = match self.random.random_range(0..100) {
-            // No sort inside: the mask for unstable order knows top-level ranges only.
+            // Ranges inside transactions are not sorted, because the mask for unstable order
+            // handles only top-level ranges.
             0..30 => Op::RequestRange(self.plain_range(at)),
             30..70 => Op::RequestPut(self.put()),
             70..85 => Op::RequestDeleteRange(self.delete()),
@@ -280,10 +282,11 @@ impl Generator {
             1 => at.compacted.max(1),
             2 => at.revision,
             3 => -1,
-            // Compat: not at 0; see `MASKS`.
+            // Compat: never compact at revision 0; see `MASKS`.
             _ => self.random.random_range(at.compacted.max(1)..=at.revision.max(at.compacted)),
         };
-        // Physical, so that what a later HashKV sees does not hang on each server's own pace.
+        // Compact physically, so that a later HashKV does not depend on how fast each server
+        // compacts.
         CompactionRequest { revision, physical: true }
     }
 
@@ -302,8 +305,8 @@ impl Generator {
             4 => -1,
             _ => 0,
         };
-        // Compat: etcd answers no progress request on a stream that has a watch of the future, or
-        // one that was canceled for compaction; the streams that are waited for have neither.
+        // Compat: etcd does not respond to a progress request on a stream with a watch at a future
+        // revision or a watch canceled by compaction. The streams that are waited for have neither.
         let stream =
             if choice < 2 { STREAMS - 1 } else { self.random.random_range(0..STREAMS - 1) };
         let create = WatchCreateRequest {
@@ -329,8 +332,9 @@ impl Generator {
     }
 }
 
-/// Compat: etcd 3.7.3 panics when a put keeps the value or the lease of a key that the same
-/// transaction deleted before; so no put in a transaction with a delete asks for that. See `MASKS`.
+/// Clears `ignore_value` and `ignore_lease` in a transaction that contains a delete. Compat: etcd
+/// 3.7.3 panics if a put keeps the value or lease of a key that the same transaction deleted
+/// earlier. See `MASKS`.
 fn spare_etcd(txn: &mut TxnRequest) {
     if deletes(txn) {
         keep_nothing(txn);

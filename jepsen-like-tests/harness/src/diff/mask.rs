@@ -1,6 +1,7 @@
-//! What is not compared, each with its reason; and answers as text with that taken out.
+//! Lists the parts of responses that are not compared, with reasons, and formats responses without
+//! those parts.
 //!
-//! Must not know: how answers are obtained.
+//! Must not know: how responses are obtained.
 
 use proto::etcdserverpb::response_op::Response as OpResponse;
 use proto::etcdserverpb::{
@@ -8,7 +9,7 @@ use proto::etcdserverpb::{
 };
 use tonic::{Response, Status};
 
-/// What is left out of the comparison, and why.
+/// The items excluded from the comparison, each with the reason.
 pub const MASKS: &[(&str, &str)] = &[
     (
         "header.cluster_id, header.member_id",
@@ -119,7 +120,8 @@ pub const MASKS: &[(&str, &str)] = &[
     ),
 ];
 
-/// An answer or an error as text that is equal exactly when the answers are.
+/// Formats a masked response or an error as text that is equal exactly when the responses are
+/// equal.
 pub fn text<T: std::fmt::Debug>(
     answer: Result<Response<T>, Status>,
     mask: impl FnOnce(&mut T),
@@ -134,10 +136,11 @@ pub fn text<T: std::fmt::Debug>(
     }
 }
 
-/// Starts the text of a request that failed in the client or on the connection.
+/// The prefix of the text for a request that failed in the client or on the connection.
 pub(crate) const NO_RESPONSE: &str = "no response: ";
 
-/// Formats a gRPC error. A status that has a source was made by the client, not sent by the server.
+/// Formats a gRPC error. A status that has a source was created by the client, not sent by the
+/// server.
 pub(crate) fn error_text(status: &Status) -> String {
     let origin = if std::error::Error::source(status).is_some() { NO_RESPONSE } else { "" };
     format!("{origin}error {:?}: {}", status.code(), status.message())
@@ -148,7 +151,7 @@ pub(crate) fn agree(theirs: &str, ours: &str) -> bool {
     theirs == ours && !theirs.starts_with(NO_RESPONSE)
 }
 
-/// Keeps only the revision.
+/// Masks all fields of a response header except the revision.
 pub fn header(header: &mut Option<ResponseHeader>) {
     if let Some(header) = header {
         header.cluster_id = 0;
@@ -157,7 +160,8 @@ pub fn header(header: &mut Option<ResponseHeader>) {
     }
 }
 
-/// Masks the headers of a transaction's answer; ranges inside ask for no sort (see the generator).
+/// Masks the headers in a transaction response. Its ranges need no masking, because the generator
+/// never sorts them.
 pub fn txn(answer: &mut TxnResponse) {
     header(&mut answer.header);
     for operation in &mut answer.responses {
@@ -171,14 +175,14 @@ pub fn txn(answer: &mut TxnResponse) {
     }
 }
 
-/// Masks what counts real seconds.
+/// Masks the remaining TTL, which depends on wall-clock time, and sorts the keys.
 pub fn time_to_live(answer: &mut LeaseTimeToLiveResponse) {
     header(&mut answer.header);
     answer.ttl = answer.ttl.signum();
     answer.keys.sort();
 }
 
-/// Masks what is ordered by real time.
+/// Sorts the leases by ID, because their order depends on wall-clock time.
 pub fn leases(answer: &mut LeaseLeasesResponse) {
     header(&mut answer.header);
     answer.leases.sort_by_key(|lease| lease.id);

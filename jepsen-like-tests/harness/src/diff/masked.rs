@@ -1,12 +1,12 @@
-//! Converts answers to JSON and removes what [`super::mask::MASKS`] lists.
+//! Converts responses to JSON and removes the parts that [`super::mask::MASKS`] lists.
 //!
-//! Must not know: how answers are obtained.
+//! Must not know: how responses are obtained.
 
 use proto::etcdserverpb::RangeRequest;
 use proto::etcdserverpb::range_request::SortTarget;
 use serde_json::Value;
 
-/// Numbers that each server counts for itself: only whether there are any.
+/// The numeric fields that are specific to each server. Only their sign is compared.
 const COUNTED: [&str; 8] = [
     "dbSize",
     "dbSizeInUse",
@@ -18,10 +18,10 @@ const COUNTED: [&str; 8] = [
     "TTL",
 ];
 
-/// Lists without an order of their own.
+/// The list fields whose order is unspecified.
 const UNORDERED: [&str; 4] = ["leases", "keys", "members", "alarms"];
 
-/// Takes out what need not be equal in an answer to the RPC.
+/// Masks the parts of an RPC's response that may differ between the servers.
 pub(crate) fn mask(rpc: &str, value: &mut Value) {
     match value {
         Value::Array(elements) => elements.iter_mut().for_each(|element| mask(rpc, element)),
@@ -50,7 +50,8 @@ pub(crate) fn mask(rpc: &str, value: &mut Value) {
                 }
             }
         }
-        // Compat: protojson puts one of two kinds of spaces behind its name, by the build.
+        // Compat: depending on the build, protojson writes a normal or a non-breaking space after
+        // its error prefix.
         Value::String(text) if text.contains('\u{a0}') => *text = text.replace('\u{a0}', " "),
         _ => {}
     }
@@ -64,21 +65,21 @@ fn sign(number: &Value) -> Value {
     Value::from(number.signum() as i64)
 }
 
-/// What a token looks like.
+/// Describes the format of an auth token, without its random content.
 pub(crate) fn form(token: &str) -> String {
     match token.split('.').collect::<Vec<_>>()[..] {
         [letters, index] if index.parse::<u64>().is_ok() => {
             let plain = letters.bytes().all(|byte| byte.is_ascii_alphabetic());
             format!("{} letters {plain} and an index", letters.len())
         }
-        // The same header, its fields in another order.
+        // Do not compare JWT headers: they have the same fields in a different order.
         [_, _, _] => "a JWT".to_owned(),
         _ => format!("{} bytes", token.len()),
     }
 }
 
-/// Orders pairs with equal sort values by key. If a limit cut the answer, keeps only the field that
-/// it was sorted by.
+/// Orders key-values with equal sort values by key. If the request has a limit, keeps only the
+/// field that was sorted by.
 pub(crate) fn range(request: &RangeRequest, value: &mut Value) {
     let target = SortTarget::try_from(request.sort_target).unwrap_or(SortTarget::Key);
     if target == SortTarget::Key {

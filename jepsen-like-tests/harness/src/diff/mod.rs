@@ -32,8 +32,8 @@ pub use conversation::{ConversationOutcome, Difference, run};
 pub(crate) use peer::{DiffPeer, PeerAnswer};
 pub use talk::ConversationPlan;
 
-/// The seed of a run without arguments.
+/// The default seed of a differential run.
 pub const STANDARD_SEED: u64 = 1;
 
-/// Requests of each conversation of a run without arguments.
+/// The default number of requests per conversation.
 pub const STANDARD_REQUESTS: u64 = 700;

@@ -1,9 +1,10 @@
-//! What each cluster draws for itself, and the names that stand for it in conversations.
+//! Translates between each cluster's own member IDs and addresses and the placeholders used in
+//! conversations.
 //!
-//! Invariant: a request says [`MEMBER`] and a number where a side puts the id of its own member,
-//! and an answer says `member 0` where that id stood.
+//! Invariant: a request contains [`MEMBER`] plus a number, which each side replaces with its own
+//! member's ID; in a response, that ID is replaced with a name such as `member 0`.
 //!
-//! Must not know: what is asked.
+//! Must not know: which requests are sent.
 
 use anyhow::Result;
 use bytes::Bytes;
@@ -14,18 +15,18 @@ use serde_json::Value;
 
 use super::call::{ADDED, DiffCall, MEMBER, MEMBER_FIELDS, decoded, method};
 
-/// The names of one side.
+/// The mapping between one cluster's IDs and addresses and their placeholders.
 #[derive(Debug, Default)]
 pub(crate) struct Names {
-    /// The members' ids by their numbers.
+    /// The member IDs, indexed by member number.
     pub(crate) members: Vec<u64>,
     added: Option<u64>,
-    /// Texts of this side alone and what stands for them.
+    /// This cluster's addresses, each with its placeholder.
     texts: Vec<(String, String)>,
 }
 
 impl Names {
-    /// Members are named `m` and their number.
+    /// Builds the mapping for members that are named `m` followed by their number.
     pub(crate) fn new(members: &[Member]) -> Self {
         let mut sorted: Vec<&Member> = members.iter().collect();
         sorted.sort_by_key(|member| &member.name);
@@ -41,7 +42,7 @@ impl Names {
         names
     }
 
-    /// The request with this side's own ids.
+    /// Returns the request with placeholders replaced by this cluster's member IDs.
     pub(crate) fn own(&self, call: &DiffCall) -> Result<Bytes> {
         let Ok(method) = method(call.rpc) else { return Ok(call.request.clone()) };
         let input = method.input();
@@ -72,7 +73,7 @@ impl Names {
         self.members.get(number).copied()
     }
 
-    /// Remembers the member that an answer to MemberAdd says was added.
+    /// Records the new member's ID from a MemberAdd response.
     pub(crate) fn added(&mut self, answer: &Bytes) {
         let added = MemberAddResponse::decode(answer.clone()).ok();
         self.added = added.and_then(|added| added.member).map(|member| member.id);
@@ -87,7 +88,7 @@ impl Names {
         Some(format!("member {number}"))
     }
 
-    /// Puts names for ids and addresses, everywhere.
+    /// Replaces all member IDs and addresses in a JSON value with placeholders.
     pub(crate) fn put(&self, value: &mut Value) {
         match value {
             Value::Array(elements) => elements.iter_mut().for_each(|element| self.put(element)),

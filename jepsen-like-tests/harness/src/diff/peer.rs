@@ -1,5 +1,5 @@
-//! One side of a conversation: connections to its members, the tokens its users got, its names and
-//! its watch streams.
+//! One side (etcd or Engram) of a conversation: the connections to its members, its users' tokens,
+//! its ID mapping and its watch streams.
 //!
 //! Must not know: the other side.
 
@@ -28,7 +28,7 @@ use super::who::{CallerKind, FORGED_TOKEN, KEEPER, password};
 use crate::diff::gateway::spell::Speller;
 use crate::process;
 
-/// How long members may take to agree on a leader that was chosen.
+/// How long the members may take to agree on the leader after a transfer.
 const LEADER_DEADLINE: Duration = Duration::from_secs(20);
 
 #[derive(Debug)]
@@ -37,35 +37,36 @@ struct MemberChannel {
     channel: Channel,
 }
 
-/// An answer as text, and what moves the conversation.
+/// A response as comparable text, with the data needed to advance the conversation.
 #[derive(Debug)]
 pub(crate) struct PeerAnswer {
     pub(crate) text: String,
     pub(crate) revision: i64,
     pub(crate) succeeded: bool,
-    /// The message, where it was one.
+    /// The encoded response message, if the call succeeded.
     pub(crate) message: Option<Bytes>,
 }
 
-/// One server, or a cluster of them.
+/// One of the two servers or clusters being compared.
 pub(crate) struct DiffPeer {
     doors: Vec<MemberChannel>,
-    /// Writes JSON, where that is spoken.
+    /// The encoder of JSON requests, if the JSON gateway is used.
     speller: Option<Speller>,
     names: Names,
-    /// The last token of each user, and the first.
+    /// The latest token and the first token of each user.
     tokens: BTreeMap<&'static str, [String; 2]>,
     keeper: Option<String>,
     pub(crate) streams: Vec<DiffStream>,
 }
 
 impl DiffPeer {
-    /// A single member, over gRPC.
+    /// Connects to a single member over gRPC.
     pub(crate) async fn open(url: &str) -> Result<Self> {
         Self::of_members(&[url], None).await
     }
 
-    /// All members of a cluster; with a seed for spellings as JSON.
+    /// Connects to all members of a cluster. With `json_seed`, requests are sent as JSON, in
+    /// spellings chosen by that seed.
     pub(crate) async fn of_members(urls: &[&str], json_seed: Option<u64>) -> Result<Self> {
         let mut doors = Vec::new();
         for &url in urls {
@@ -85,7 +86,8 @@ impl DiffPeer {
         Ok(peer)
     }
 
-    /// A connection each: a watch stream must not wait behind another's window.
+    /// Opens each watch stream on its own connection, so that one stream cannot block on another's
+    /// flow-control window.
     async fn open_streams(&mut self) -> Result<()> {
         self.streams.clear();
         for number in 0..STREAMS {
@@ -103,8 +105,8 @@ impl DiffPeer {
         DiffStream::without_watches(StreamSource::Grpc(self.doors[0].channel.clone()), None)
     }
 
-    /// Waits until a member has applied what was answered before, where there are several: this
-    /// question goes through the log.
+    /// In a multi-member cluster, waits until a member has applied all acknowledged writes, by
+    /// sending a request that goes through the log.
     pub(crate) async fn catch_up(&self, member: usize) -> Result<()> {
         if self.doors.len() > 1 {
             let mut auth = AuthClient::new(self.doors[member].channel.clone());
@@ -124,9 +126,9 @@ impl DiffPeer {
         }
     }
 
-    /// The call as this side is asked it.
+    /// Prepares a call for this side, with its own member IDs, token and protocol.
     ///
-    /// *Errors*: a request that does not belong to its RPC.
+    /// *Errors*: the request does not match its RPC.
     pub(super) fn letter(
         &mut self,
         who: CallerKind,
@@ -136,7 +138,8 @@ impl DiffPeer {
         let call = DiffCall { rpc: call.rpc, request: self.names.own(call)? };
         let door = &self.doors[member];
         let mut to = To::Grpc(door.url.clone(), door.channel.clone());
-        // Not of etcd's descriptors: health, which the gateway does not know either.
+        // The health RPC is not in etcd's descriptors, and the gateway does not serve it, so it
+        // always uses gRPC.
         if let (Some(speller), Ok(method)) = (&mut self.speller, call::method(call.rpc)) {
             let message = call::decoded(method.input(), &call.request)?;
             if let Some((path, body)) = speller.request(call.rpc, &message)? {
@@ -146,10 +149,10 @@ impl DiffPeer {
         Ok(Letter { call, to, token: self.token(who) })
     }
 
-    /// Reads what a letter brought back, and remembers what later turns need.
+    /// Decodes the reply to a call, and records the state that later turns need.
     pub(super) async fn read(&mut self, call: &DiffCall, reply: Reply) -> Result<PeerAnswer> {
         if call.rpc == "etcdserverpb.Cluster/MemberAdd" {
-            // So that the new member has a name in this very answer.
+            // Record the new member first, so that its ID is replaced in this response too.
             if let Some(message) = DecodedAnswer::new(call, reply.clone(), &self.names)?.message {
                 self.names.added(&message);
             }
@@ -171,7 +174,8 @@ impl DiffPeer {
         Ok(answer)
     }
 
-    /// Authentication was switched on: all that came before counts no more.
+    /// Logs in again and reopens the streams after authentication was enabled, which invalidates
+    /// earlier credentials.
     async fn log_in_again(&mut self) -> Result<()> {
         let request =
             pb::AuthenticateRequest { name: KEEPER.to_owned(), password: password(KEEPER) };
@@ -183,13 +187,13 @@ impl DiffPeer {
         self.open_streams().await
     }
 
-    /// Sends a step that uses no stream, as a caller without a token, and returns the answer.
+    /// Sends a step that uses no stream, as a caller without a token, and returns the response.
     pub(crate) async fn answer(&mut self, step: &DiffStep) -> Result<PeerAnswer> {
         let turn = Turn { who: CallerKind::Nobody, member: 0, step: step.clone() };
         self.take(&turn).await
     }
 
-    /// Takes one turn.
+    /// Executes one turn and returns the response.
     pub(super) async fn take(&mut self, turn: &Turn) -> Result<PeerAnswer> {
         match &turn.step {
             DiffStep::Watch(stream, create) => {
@@ -197,12 +201,12 @@ impl DiffPeer {
                 return Ok(nothing());
             }
             DiffStep::Cancel(stream, watch_id) => {
-                // How far a watch of old revisions has got depends on timing; see `MASKS`.
+                // How far a watch at an old revision has progressed depends on timing; see `MASKS`.
                 let now = self.revision().await?;
                 self.streams[*stream].quiet(now).await?;
                 self.streams[*stream].cancel(*watch_id).await?;
-                // An unknown id is met with silence; a progress answer shows that the cancel was
-                // read.
+                // Canceling an unknown ID gets no response, so wait for a progress response to know
+                // that the cancel was read.
                 self.streams[*stream].quiet(1).await?;
                 return Ok(nothing());
             }
@@ -241,7 +245,7 @@ impl DiffPeer {
         Ok(answer)
     }
 
-    /// The number of the member that a member takes for the leader.
+    /// Returns the number of the member that `member` considers the leader.
     async fn leader(&self, member: usize) -> Result<Option<usize>> {
         let mut maintenance = MaintenanceClient::new(self.doors[member].channel.clone());
         let status = maintenance.status(self.by_keeper(pb::StatusRequest {})).await?.into_inner();
@@ -270,7 +274,7 @@ impl DiffPeer {
         request
     }
 
-    /// The revision of the store now.
+    /// Returns the store's current revision.
     pub(super) async fn revision(&self) -> Result<i64> {
         let request = pb::RangeRequest { key: "revision".into(), ..Default::default() };
         let mut kv = KvClient::new(self.doors[0].channel.clone());
@@ -278,7 +282,7 @@ impl DiffPeer {
         Ok(answer.header.map_or(0, |header| header.revision))
     }
 
-    /// The keys of a queue, those that came first before the others.
+    /// Returns the keys of a lock or election queue, in creation order.
     pub(super) async fn queue(&self, queue: &[u8]) -> Result<Vec<Vec<u8>>> {
         let request = pb::RangeRequest {
             key: queue.to_vec().into(),
@@ -292,7 +296,7 @@ impl DiffPeer {
         Ok(answer.kvs.into_iter().map(|kv| kv.key.to_vec()).collect())
     }
 
-    /// Takes a key away, as the runner itself.
+    /// Deletes a key as the runner's own user.
     pub(super) async fn remove(&self, key: &[u8]) -> Result<()> {
         let request = pb::DeleteRangeRequest { key: key.to_vec().into(), ..Default::default() };
         let mut kv = KvClient::new(self.doors[0].channel.clone());

@@ -1,7 +1,9 @@
-//! Draws what is done to users, roles and permissions.
+//! Generates random requests on users, roles and permissions.
 //!
-//! Invariant: `root` keeps its role and its password, or the conversation would end there.
-//! Must not know: who does it.
+//! Invariant: `root` keeps its role and its password, because the conversation could not continue
+//! otherwise.
+//!
+//! Must not know: which user sends the requests.
 
 use std::collections::VecDeque;
 
@@ -17,7 +19,8 @@ use super::who::{CallerKind, KEEPER, USERS, password};
 
 const ROLES: [&str; 4] = ["root", "r1", "r2", "r3"];
 
-/// Distinct keys, so that no two permissions of a role are in an order that etcd leaves open.
+/// The key ranges used in permissions. Their start keys are distinct, because etcd leaves the order
+/// of permissions with equal keys unspecified.
 const GRANTS: [(&str, &str); 6] =
     [("a", ""), ("b", "d"), ("c", ""), ("d", "f"), ("e", "\0"), ("lock/", "lock0")];
 
@@ -44,12 +47,13 @@ fn permit(role: &str, kind: i32, key: &str, range_end: &str) -> DiffStep {
     DiffStep::Other(DiffCall::new("etcdserverpb.Auth/RoleGrantPermission", &request))
 }
 
-/// Switches authentication on.
+/// Returns the step that enables authentication.
 pub(super) fn enable() -> DiffStep {
     DiffStep::Other(DiffCall { rpc: "etcdserverpb.Auth/AuthEnable", request: Bytes::new() })
 }
 
-/// Users with and without permissions, and authentication switched on.
+/// Returns the initial steps, which create users with and without permissions and enable
+/// authentication.
 pub(super) fn prelude() -> VecDeque<(CallerKind, DiffStep)> {
     let mut steps: Vec<DiffStep> = USERS.into_iter().chain([KEEPER]).map(user).collect();
     steps.extend(ROLES.into_iter().map(role));
@@ -66,7 +70,7 @@ pub(super) fn prelude() -> VecDeque<(CallerKind, DiffStep)> {
     steps.into_iter().map(|step| (CallerKind::Nobody, step)).collect()
 }
 
-/// One change or question; `root` takes part only where there is one.
+/// Generates one auth management request. The user `root` is involved only if `with_root` is set.
 pub(super) fn administration(talk: &mut Talk, with_root: bool) -> DiffStep {
     let name = if with_root { talk.pick(&USERS) } else { talk.pick(&USERS[1..]) };
     let role_name = talk.pick(&ROLES);

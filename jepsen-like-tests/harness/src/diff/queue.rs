@@ -1,7 +1,7 @@
-//! A lock or a campaign that must wait for those before it: whether it waits, and what it gets when
-//! they are gone.
+//! Runs a Lock or Campaign call that must wait for earlier waiters, to compare whether it blocks
+//! and what it returns once they are gone.
 //!
-//! Must not know: what is compared with what.
+//! Must not know: how responses are compared.
 
 use std::time::{Duration, Instant};
 
@@ -12,19 +12,20 @@ use super::generate::WaiterPlace;
 use super::peer::{DiffPeer, PeerAnswer};
 use super::talk::Turn;
 
-/// How long a call may take to take its place or to be answered.
+/// How long a call may take to join the queue or to return.
 const DEADLINE: Duration = Duration::from_secs(30);
 
-/// Time between two looks.
+/// The interval between two checks of the queue.
 const POLL: Duration = Duration::from_millis(2);
 
-/// What etcd says when it refuses its own watch for a caller that waits.
+/// The error prefixes that etcd returns when it rejects its internal watch for a waiting caller.
 const REFUSED_WATCHES: [&str; 2] =
     ["rpc error: code = Unauthenticated", "rpc error: code = PermissionDenied"];
 
-/// The answers of both; `None` when the call was not made: it has a place behind others already,
-/// and whether it is heard before these are gone would be chance. Also when etcd judged a wait by
-/// the token of another; see `MASKS`.
+/// Sends a Lock or Campaign call to both servers and returns their responses. Returns `None`
+/// without calling if the caller is already queued behind others, because the result would depend
+/// on timing. Also returns `None` if etcd authorized the wait with another waiter's token; see
+/// `MASKS`.
 pub(super) async fn ask(
     peers: &mut [DiffPeer; 2],
     turn: &Turn,
@@ -44,7 +45,7 @@ pub(super) async fn ask(
     if !before.is_empty() {
         let deadline = Instant::now() + DEADLINE;
         for (peer, made) in peers.iter().zip(&calls) {
-            // Refused at once, or behind the others.
+            // Wait until the call is either rejected or queued behind the other waiters.
             while !made.is_finished() && !peer.queue(&place.queue).await?.contains(&place.key) {
                 if Instant::now() > deadline {
                     bail!("{call:?} neither waits nor is answered");
@@ -67,7 +68,8 @@ pub(super) async fn ask(
         answers.push(peer.read(call, reply).await?);
     }
     let refused = |refusal: &&str| answers[0].text.contains(*refusal);
-    // A waiter whose turn has come must have the lock by now.
+    // Skip the comparison only if Engram granted the lock, as it must once the earlier waiters are
+    // gone.
     if etcd_waits && answers[1].succeeded && REFUSED_WATCHES.iter().any(refused) {
         return Ok(None);
     }

@@ -1,4 +1,4 @@
-//! gRPC calls by name, with requests and answers as bytes.
+//! Makes gRPC calls by name, with requests and responses as raw bytes.
 //!
 //! Must not know: what the bytes mean.
 
@@ -8,14 +8,14 @@ use tonic::codec::{Codec, DecodeBuf, Decoder, EncodeBuf, Encoder};
 use tonic::transport::Channel;
 use tonic::{Request, Status, Streaming};
 
-/// Which messages of the answer are wanted.
+/// Selects which response messages of a call to read.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum WantedMessages {
-    /// The answer is one message.
+    /// The single response of a unary call.
     One,
-    /// The first of a stream.
+    /// Only the first message of a response stream.
     First,
-    /// All of a stream.
+    /// All messages of a response stream.
     All,
 }
 
@@ -57,7 +57,7 @@ impl Decoder for RawCodec {
     }
 }
 
-/// Makes one call; the messages that were wanted.
+/// Makes one gRPC call and returns the wanted response messages.
 pub(crate) async fn ask(
     channel: Channel,
     rpc: &'static str,
@@ -72,7 +72,8 @@ pub(crate) async fn ask(
         let answer = grpc.unary(with_token(request, token), path, RawCodec).await?;
         return Ok(vec![answer.into_inner()]);
     }
-    // A watch is open until the answer is there: etcd ends a stream that its client is done with.
+    // Keep a watch's request stream open until the response arrives, because etcd ends a stream
+    // that its client has closed.
     let open = usize::from(rpc == "etcdserverpb.Watch/Watch");
     let rest = tokio_stream::StreamExt::take(tokio_stream::pending(), open);
     let requests = tokio_stream::StreamExt::chain(tokio_stream::once(request), rest);

@@ -1,5 +1,5 @@
-//! One call ready to be sent to one member, over gRPC or as JSON, and its answer as text that is
-//! equal exactly when the answers are.
+//! Sends one call to one member, over gRPC or as JSON, and formats the response as text that is
+//! equal exactly when the responses are equal.
 //!
 //! Must not know: the other side.
 
@@ -21,16 +21,16 @@ use crate::diff::gateway::compare::head;
 use crate::http_client::{self, OpenResponse};
 use crate::process;
 
-/// Where a call goes to.
+/// The destination and protocol of a call.
 #[derive(Debug)]
 pub(super) enum To {
-    /// Over gRPC, to the member with this URL.
+    /// A gRPC call to the member with this URL.
     Grpc(String, Channel),
-    /// To a path of the member with this URL, with this body.
+    /// A JSON request with this path and body to the member with this URL.
     Json(String, &'static str, String),
 }
 
-/// One call to one member.
+/// A call that is ready to be sent to one member.
 #[derive(Debug)]
 pub(super) struct Letter {
     pub(super) call: DiffCall,
@@ -38,26 +38,26 @@ pub(super) struct Letter {
     pub(super) token: Option<String>,
 }
 
-/// What came back.
+/// The raw reply to a call.
 #[derive(Debug, Clone)]
 pub(super) enum Reply {
     Grpc(Result<Vec<Bytes>, Status>),
     Json(http_client::GatewayAnswer),
     /// The first line of a stream, if the server sent one before it closed the stream.
     Line(Option<String>),
-    /// No answer of HTTP.
+    /// The call failed without an HTTP response.
     Broken(String),
 }
 
 impl Letter {
-    /// Sends it and waits for the answer.
+    /// Sends the call and waits for the reply.
     pub(super) async fn send(self) -> Reply {
         let wanted = wanted(self.call.rpc);
         let (url, path, body) = match self.to {
             To::Grpc(url, mut channel) => {
                 if wanted == WantedMessages::First {
-                    // The rest is never read, and our HTTP/2 counts what is not: the hundredth such
-                    // call would end the connection of all.
+                    // Use a new connection. The rest of the stream is never read, and the HTTP/2
+                    // client counts such streams: the hundredth would close the shared connection.
                     channel = match process::dial(&url).await {
                         Ok(own) => own,
                         Err(error) => return Reply::Broken(format!("{error:#}")),
@@ -71,7 +71,7 @@ impl Letter {
         };
         let headers =
             self.token.map(|token| format!("Authorization: {token}\r\n")).unwrap_or_default();
-        // A renewal's stream ends with its one request; those of the others stay open.
+        // A keep-alive stream ends after its single request; the other streams stay open.
         if wanted == WantedMessages::First && !path.ends_with("keepalive") {
             return match first(&url, path, &headers, &body).await {
                 Ok(line) => Reply::Line(line),
@@ -86,7 +86,8 @@ impl Letter {
 }
 
 async fn first(url: &str, path: &str, headers: &str, body: &str) -> Result<Option<String>> {
-    // On a connection that stays open, a stream that ends without a line would look like silence.
+    // On a connection that stays open, a stream that ends without a line would look like a missing
+    // response.
     let headers = format!("Connection: close\r\n{headers}");
     OpenResponse::post(url, path, &headers, body).await?.next_or_end().await
 }
@@ -101,7 +102,7 @@ fn wanted(rpc: &str) -> WantedMessages {
     }
 }
 
-/// An answer as text, and the message that it was when it was none of an error.
+/// A response as comparable text, with its encoded message if the call succeeded.
 #[derive(Debug)]
 pub(super) struct DecodedAnswer {
     pub(super) text: String,
@@ -114,7 +115,7 @@ impl DecodedAnswer {
         Self { text, message: None, revision: 0 }
     }
 
-    /// Reads an answer to the call as the side with these names gave it.
+    /// Decodes the reply to a call, replacing member IDs and addresses according to `names`.
     pub(super) fn new(call: &DiffCall, reply: Reply, names: &Names) -> Result<Self> {
         match reply {
             Reply::Grpc(Err(status)) => Ok(Self::only(error_text(&status))),
@@ -138,7 +139,7 @@ impl DecodedAnswer {
         Ok(Self { text: text(call, value, names)?, message: Some(message), revision: at })
     }
 
-    /// The answer of the gateway to a call that is no stream, or to one that has ended.
+    /// Decodes the gateway's response to a unary call or to a stream that has ended.
     fn json(call: &DiffCall, answer: &http_client::GatewayAnswer, names: &Names) -> Result<Self> {
         let is_stream = wanted(call.rpc) != WantedMessages::One;
         if is_stream && answer.code == 200 && call.rpc.ends_with("/Snapshot") {
@@ -170,7 +171,8 @@ impl DecodedAnswer {
         Ok(Self { text: text(call, value, names)?, message, revision: at })
     }
 
-    /// Whether the database is whole; its bytes are each server's own.
+    /// Summarizes whether a snapshot is complete. Its bytes differ between servers and are not
+    /// compared.
     fn snapshot(pieces: &[Bytes]) -> Result<Self> {
         let mut file = Vec::new();
         let mut reported = Vec::new();
@@ -199,7 +201,7 @@ fn read(call: &DiffCall, value: &Value) -> Result<Bytes> {
     Ok(message.encode_to_vec().into())
 }
 
-/// Pieces of one message one after the other are that message.
+/// Merges the chunks of a streamed message by concatenating their encodings.
 fn merged(messages: Vec<Bytes>) -> Bytes {
     match <[Bytes; 1]>::try_from(messages) {
         Ok([only]) => only,

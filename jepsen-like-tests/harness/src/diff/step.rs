@@ -1,6 +1,6 @@
-//! One step of a conversation, and the call that it is.
+//! One step of a conversation, and the gRPC call that it makes.
 //!
-//! Must not know: how steps are drawn or sent.
+//! Must not know: how steps are generated or sent.
 
 use proto::etcdserverpb::{
     AuthenticateRequest, CompactionRequest, DeleteRangeRequest, HashKvRequest, LeaseGrantRequest,
@@ -32,20 +32,19 @@ pub enum DiffStep {
     TimeToLive(LeaseTimeToLiveRequest),
     /// `Lease.LeaseLeases`.
     Leases,
-    /// One renewal on a stream of its own.
+    /// One lease keep-alive, sent on its own stream.
     KeepAlive(i64),
-    /// A watch on the stream with this number.
+    /// Creates a watch on the stream with this number.
     Watch(usize, WatchCreateRequest),
     /// Cancels a watch on the stream with this number.
     Cancel(usize, i64),
-    /// `Maintenance.HashKV`, at a quiet point.
+    /// `Maintenance.HashKV`, sent after the watches have caught up.
     HashKv(i64),
-    /// `KV.RangeStream`, its pieces merged.
+    /// `KV.RangeStream`, with its chunks merged.
     RangeStream(RangeRequest),
     /// Any other call.
     Other(DiffCall),
-    /// A call that may wait until those before it in its queue are gone: the queue's name, and
-    /// the place that the call takes.
+    /// A Lock or Campaign call that may wait for earlier waiters, with its position in the queue.
     Queue(DiffCall, WaiterPlace),
     /// `Election.Observe`, if the election has a leader.
     Observe(LeaderRequest),
@@ -55,32 +54,32 @@ pub enum DiffStep {
     MoveLeader(Move),
 }
 
-/// A place in the queue of a lock or an election.
+/// A waiter's position in the queue of a lock or an election.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct WaiterPlace {
-    /// What the keys of the whole queue begin with.
+    /// The key prefix shared by all waiters in the queue.
     pub queue: Vec<u8>,
-    /// The key of this place.
+    /// This waiter's key.
     pub key: Vec<u8>,
 }
 
-/// Who is asked to move the leader, and to whom.
+/// The recipient and the target of a MoveLeader request.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Move {
-    /// A member that does not lead.
+    /// The request is sent to a member that is not the leader.
     NotLeading,
-    /// The leader, to itself.
+    /// The leader is told to transfer the leadership to itself.
     ToItself,
-    /// The leader, to a member that does not exist.
+    /// The leader is told to transfer the leadership to a member that does not exist.
     ToNobody,
-    /// The leader, to the learner that was added last.
+    /// The leader is told to transfer the leadership to the learner that was added last.
     ToLearner,
-    /// The leader, to the member after it.
+    /// The leader is told to transfer the leadership to the next member.
     ToNext,
 }
 
 impl DiffStep {
-    /// The one call that the step consists of; `None` where it is more, or a stream.
+    /// Returns the step's single call, or `None` if the step needs several calls or a watch stream.
     #[must_use]
     pub fn call(&self) -> Option<DiffCall> {
         Some(match self {
@@ -117,7 +116,7 @@ impl DiffStep {
         })
     }
 
-    /// The RPC it makes.
+    /// Returns the name of the RPC that the step calls.
     #[must_use]
     pub fn rpc(&self) -> &'static str {
         match self {

@@ -1,8 +1,8 @@
 //! The watch streams of one server, collected in the background and read at quiet points.
 //!
-//! Invariants: what a stream delivered is kept in order and per watch; a quiet point is reached
-//! when each stream answered a progress request at or beyond the wanted revision, so nothing is
-//! under way then.
+//! Invariants: a stream's events are kept in order and per watch; a quiet point is reached when
+//! each stream has responded to a progress request at or beyond the wanted revision, so no events
+//! are in flight.
 //!
 //! Must not know: the other server.
 
@@ -25,28 +25,30 @@ use super::call::{self, DiffCall};
 use crate::diff::gateway::streams as websocket;
 use crate::process::POLL;
 
-/// How long a stream may take to become quiet.
+/// How long a stream may take to deliver all pending events.
 const QUIET_DEADLINE: Duration = Duration::from_secs(20);
 
-/// A progress request that met a busy watcher is dropped by the server: it is asked again.
+/// The retry interval for progress requests. The server drops a progress request while a watcher is
+/// busy.
 const PROGRESS_AGAIN: Duration = Duration::from_millis(100);
 
-/// The id of the watch that only keeps progress answers coming; no generated id reaches it.
+/// The ID of the idle watch that exists only so that progress responses are sent. Generated IDs
+/// never reach it.
 const IDLE_WATCH: i64 = 1_000_000;
 
-/// What each watch delivered, by watch id, as comparable lines.
+/// The output of each watch as comparable lines, keyed by watch ID.
 pub(crate) type DeliveredLines = BTreeMap<i64, Vec<String>>;
 
-/// How a stream is held.
+/// The transport of a watch stream.
 #[derive(Debug, Clone)]
 pub(crate) enum StreamSource {
-    /// Over gRPC.
+    /// The stream uses gRPC.
     Grpc(Channel),
-    /// As JSON over a WebSocket of the member with this URL.
+    /// The stream uses JSON over a WebSocket to the member with this URL.
     Json(String),
 }
 
-/// One stream and what it delivered since it was last taken.
+/// A watch stream, with the output that it has delivered since the last `take`.
 pub(crate) struct DiffStream {
     requests: mpsc::Sender<WatchRequest>,
     collected: Arc<Mutex<StreamRecord>>,
@@ -55,7 +57,7 @@ pub(crate) struct DiffStream {
 #[derive(Default)]
 struct StreamRecord {
     delivered: DeliveredLines,
-    /// Answers to create requests so far.
+    /// The number of responses to create requests so far.
     created: usize,
     progress_revision: i64,
     progress_answers: usize,
@@ -65,8 +67,8 @@ struct StreamRecord {
 impl DiffStream {
     /// Opens a stream with one watch on a key that is never written.
     ///
-    /// Compat: etcd answers a progress request through one of the stream's watches, so there must
-    /// be one.
+    /// Compat: etcd responds to a progress request through one of the stream's watches, so the
+    /// stream needs at least one.
     pub(crate) async fn open(source: StreamSource, token: Option<&str>) -> Result<Self> {
         let stream = Self::without_watches(source, token);
         let key = "nobody writes this".into();
@@ -85,12 +87,12 @@ impl DiffStream {
         Self { requests, collected }
     }
 
-    /// How many progress answers came so far.
+    /// Returns the number of progress responses received so far.
     pub(crate) fn progress_answers(&self) -> usize {
         self.look(|collected| collected.progress_answers)
     }
 
-    /// Creates a watch and waits until the server said so.
+    /// Creates a watch and waits for the server's confirmation.
     pub(crate) async fn create(&self, create: WatchCreateRequest) -> Result<()> {
         let before = self.look(|collected| collected.created);
         self.send(RequestUnion::CreateRequest(create)).await?;
@@ -123,7 +125,7 @@ impl DiffStream {
         bail!("no progress answer at revision {revision} within {QUIET_DEADLINE:?}")
     }
 
-    /// Takes what was delivered since the last time.
+    /// Takes the output delivered since the previous call.
     pub(crate) fn take(&self) -> DeliveredLines {
         self.look(|collected| std::mem::take(&mut collected.delivered))
     }
@@ -219,7 +221,8 @@ async fn over_json(
                 let result = line.get("result").with_context(|| line.to_string())?;
                 let message = call::read(method.output(), result)?;
                 let answer: WatchResponse = message.transcode_to()?;
-                // As they came: what the message leaves open is compared too.
+                // Keep the events as raw JSON, so that details that protobuf does not preserve are
+                // compared too.
                 let events = result["events"].as_array().map(Vec::as_slice).unwrap_or_default();
                 let events = events.iter().map(serde_json::Value::to_string).collect();
                 note(&mut lock(collected), &answer, events);

@@ -1,11 +1,11 @@
-//! Draws whole turns: who asks which member for what, over every RPC there is.
+//! Generates complete turns (caller, target member and request) covering every RPC.
 //!
-//! Requests on keys, leases and watches come from the [`Generator`]; the rest is drawn here and in
-//! `people`.
+//! Requests on keys, leases and watches come from the [`Generator`]; the rest are generated here
+//! and in `people`.
 //!
-//! Invariants: the same seed, plan and answers give the same turns. Members are named by their
-//! numbers, see `super::names`. A conversation with authentication off never has a user `root`,
-//! so that nothing switches it on.
+//! Invariants: the same seed, plan and responses give the same turns. Members are identified by
+//! number; see `super::names`. A conversation with authentication off never creates a user `root`,
+//! so authentication cannot be enabled.
 //!
 //! Must not know: how turns are sent or compared.
 
@@ -26,61 +26,61 @@ use super::generate::{ConversationPosition, DiffStep, Generator, Move, WaiterPla
 use super::people;
 use super::who::{CallerKind, USERS, password};
 
-/// What a conversation is held with.
+/// The settings of a conversation: cluster size, authentication and protocol.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct ConversationPlan {
-    /// Members of each cluster: 1 or 3.
+    /// The number of members in each cluster: 1 or 3.
     pub members: usize,
     /// Whether authentication is on.
     pub auth: bool,
-    /// Whether the gateway's JSON is spoken instead of gRPC.
+    /// Whether requests use the JSON gateway instead of gRPC.
     pub json: bool,
-    /// Keys, leases and watches alone, drawn as if there was nothing else.
+    /// Whether only key, lease and watch requests are generated.
     pub keys_only: bool,
-    /// Whether every turn is printed with its answer.
+    /// Whether every turn is printed with its response.
     pub trace: bool,
 }
 
 /// One step, with its caller and the member that receives it.
 #[derive(Debug, Clone)]
 pub struct Turn {
-    /// Who asks.
+    /// The credentials with which the request is sent.
     pub who: CallerKind,
-    /// The member's number.
+    /// The number of the member that receives the request.
     pub member: usize,
-    /// What is asked.
+    /// The request to send.
     pub step: DiffStep,
 }
 
-/// Draws turns from a seed.
+/// Generates random turns from a seed.
 #[derive(Debug)]
 pub struct Talk {
     plan: ConversationPlan,
     generator: Generator,
     pub(super) random: ChaCha8Rng,
-    /// What comes before anything is drawn.
+    /// The fixed steps to send before the next random step.
     next: VecDeque<(CallerKind, DiffStep)>,
     auth_enabled: bool,
     alarms: Vec<(u64, i32)>,
     locks: Vec<Bytes>,
     leaders: Vec<LeaderKey>,
-    /// The URL of the member that was added, while it is there.
+    /// The peer URL of the added member, while that member exists.
     added: Option<String>,
     urls_drawn: u32,
 }
 
-/// Locks and elections.
+/// The names of the locks and elections that requests use.
 const QUEUES: [&str; 3] = ["lock", "elect", "f"];
 
 impl Talk {
-    /// The conversation of this seed.
+    /// Creates a turn generator with this seed.
     #[must_use]
     pub fn new(seed: u64, plan: ConversationPlan) -> Self {
         let next = if plan.auth { people::prelude() } else { VecDeque::new() };
         Self {
             plan,
             generator: Generator::new(seed),
-            // Not the generator's own: they would draw the same numbers.
+            // Use a different seed than the step generator, or both would produce the same numbers.
             random: ChaCha8Rng::seed_from_u64(seed ^ 0x7a1c),
             next,
             auth_enabled: false,
@@ -92,13 +92,13 @@ impl Talk {
         }
     }
 
-    /// Whether every turn is printed.
+    /// Returns whether every turn is printed.
     #[must_use]
     pub fn traces(&self) -> bool {
         self.plan.trace
     }
 
-    /// The next turn.
+    /// Generates the next turn.
     pub fn turn(&mut self, at: ConversationPosition) -> Turn {
         if self.plan.keys_only {
             let member = self.below(self.plan.members);
@@ -239,7 +239,7 @@ impl Talk {
         }
     }
 
-    /// Draws the key of a current or former election leader, or `None`.
+    /// Picks the key of a current or former election leader, or `None`.
     fn leader(&mut self) -> Option<LeaderKey> {
         let newest = self.leaders.len().checked_sub(1)?;
         match self.below(10) {
@@ -252,10 +252,11 @@ impl Talk {
         }
     }
 
-    /// The URL of a member that is never started.
+    /// Returns a peer URL for a member that is never started.
     ///
-    /// Compat: a new one each time: etcd draws an id from the URLs and the second, so a member that
-    /// comes back in the second in which it was removed is taken for the removed one.
+    /// Compat: the URL is new each time. etcd derives a member ID from the URLs and the current
+    /// second, so a member that is added again in the second of its removal would be mistaken for
+    /// the removed member.
     fn peer_url(&mut self) -> String {
         self.urls_drawn += 1;
         format!("http://127.0.0.1:{}", self.urls_drawn)
@@ -326,7 +327,7 @@ impl Talk {
             0 => (1, 1),
             1 if self.one_in(3) => (1, 2),
             2 | 3 => (2, self.pick(&[1, 2])),
-            // Compat: no unknown action; see `MASKS`.
+            // Compat: never send an unknown alarm action; see `MASKS`.
             4 => (self.pick(&[0, 1, 2]), self.pick(&[0, 9])),
             _ => (0, self.pick(&[0, 1, 2])),
         };
@@ -341,7 +342,8 @@ impl Talk {
         DiffStep::Other(DiffCall::new("etcdserverpb.Maintenance/Alarm", &request))
     }
 
-    /// Never one that is begun: it would change versions at a time of its own.
+    /// Generates a downgrade request that never starts a downgrade, because etcd would then change
+    /// versions at an unpredictable time.
     fn downgrade(&mut self) -> DiffStep {
         let (action, versions): (_, &[&str]) = match self.below(4) {
             0 => (1, &["3.5.0", "x", "", "3.8.0"]),
@@ -353,7 +355,7 @@ impl Talk {
         DiffStep::Other(DiffCall::new("etcdserverpb.Maintenance/Downgrade", &request))
     }
 
-    /// Learns from what both answered.
+    /// Updates the generator's state from a response on which both servers agreed.
     pub fn heard(&mut self, step: &DiffStep, message: Option<&Bytes>) {
         let (Some(call), Some(message)) = (step.call(), message) else { return };
         match call.rpc {
@@ -374,7 +376,8 @@ impl Talk {
             }
             "etcdserverpb.Cluster/MemberRemove" => self.added = None,
             "etcdserverpb.Auth/AuthDisable" => self.auth_enabled = false,
-            // What root had before is refused now, and root does most of what is done.
+            // Log in as root again: its previous token is rejected after the change, and root sends
+            // most requests.
             "etcdserverpb.Auth/UserChangePassword" => {
                 self.next
                     .push_back((CallerKind::Nobody, DiffStep::Login("root", password("root"))));
@@ -401,7 +404,8 @@ impl Talk {
     }
 }
 
-/// Compat: what etcd permits of a range that ends before it begins is chance; see `MASKS`.
+/// Clears range ends that do not sort after their key. Compat: whether etcd authorizes such a range
+/// is arbitrary; see `MASKS`.
 fn put_upright(step: &mut DiffStep) {
     match step {
         DiffStep::Range(range) | DiffStep::RangeStream(range) => {
@@ -443,7 +447,7 @@ mod tests {
     use super::*;
     use crate::diff::call::rpcs;
 
-    /// What no conversation asks for, with the reason.
+    /// The RPCs that no conversation calls, each with the reason.
     const NEVER: &[(&str, &str)] = &[];
 
     fn drawn(plan: ConversationPlan) -> BTreeSet<String> {

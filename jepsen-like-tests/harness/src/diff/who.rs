@@ -1,35 +1,35 @@
-//! The callers: users with the tokens they got, and callers without a token.
+//! The callers of requests: users with their tokens, and callers without a token.
 //!
-//! Must not know: what is asked.
+//! Must not know: which requests are sent.
 
 /// The users of all conversations; the first has the role root.
 pub(crate) const USERS: [&str; 4] = ["root", "ann", "bob", "eve"];
 
-/// Who asks.
+/// The credentials with which a request is sent.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum CallerKind {
-    /// Without a token.
+    /// The request has no token.
     Nobody,
-    /// With a token that no server issued.
+    /// The request has a token that no server issued.
     Forged,
-    /// With the last token that this user got, which may have ended.
+    /// The request has this user's latest token, which may have become invalid.
     User(&'static str),
-    /// The runner itself, as a user of its own.
+    /// The request comes from the runner's own user.
     Keeper,
-    /// With the first token that this user got, which ended if anything ended it.
+    /// The request has this user's first token, which is the most likely to have become invalid.
     Stale(&'static str),
 }
 
-/// The runner's own user: like root, but no step changes it.
+/// The name of the runner's own user. It has root's permissions, but no step modifies it.
 pub(crate) const KEEPER: &str = "keeper";
 
-/// What every password ends with: unlike any other text, so that it can be searched for.
+/// The suffix of every password. It is distinctive, so that leaked passwords can be searched for.
 pub(crate) const PASSWORD_MARK: &str = "~7Qk9zXw2";
 
-/// A token in the form of the simple ones that no server gave.
+/// A token that has the format of a simple token but that no server issued.
 pub(crate) const FORGED_TOKEN: &str = "abcdefghijklmnop.1";
 
-/// The password of a user.
+/// Returns the password of a user.
 pub(crate) fn password(user: &str) -> String {
     format!("{user}{PASSWORD_MARK}")
 }

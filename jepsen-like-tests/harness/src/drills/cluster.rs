@@ -1,6 +1,6 @@
-//! The members of a drill: their processes, names and ids, and what is asked of them.
+//! The cluster of a drill: its members' processes, names and IDs, and the operations on them.
 //!
-//! Must not know: why something is asked.
+//! Must not know: why an operation is performed.
 
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
@@ -19,17 +19,19 @@ use crate::process::{self, Member, POLL, ServerKind};
 use crate::rounds::RECOVERY_DEADLINE;
 use crate::{http_client, pause};
 
-/// Log that is kept for a member that lags, in entries: few, so that a snapshot is soon needed.
+/// The number of log entries kept for a lagging member. It is small, so that a snapshot is soon
+/// needed.
 const KEPT_ENTRIES: u32 = 50;
-/// One value of [`DrillCluster::write_much`], in bytes.
+/// The size of each value that [`DrillCluster::write_much`] writes, in bytes.
 const MUCH_BYTES: usize = 1 << 20;
-/// Writes of [`DrillCluster::write_much`]: together more than a member applies between two flushes.
+/// The number of writes in [`DrillCluster::write_much`]. Their total size exceeds a member's flush
+/// threshold.
 const MUCH_WRITES: usize = 72;
-/// How long a flush of the state and the cut of the log after it may take.
+/// How long flushing the state and then purging the log may take.
 const CUT_DEADLINE: Duration = Duration::from_secs(30);
-/// What a member says when its leader sends it a snapshot.
+/// The message that a member logs when its leader sends it a snapshot.
 const SNAPSHOT_SAID: &str = "receiving a snapshot";
-/// What a member says when it ends because it was removed.
+/// The message that a member logs when it exits because it was removed.
 const REMOVED_SAID: &str = "the member has been permanently removed from the cluster";
 
 struct Site {
@@ -39,7 +41,7 @@ struct Site {
     member: Member,
 }
 
-/// Changes a member before its first start.
+/// A hook that modifies a member before its first start.
 type PrepareMember = Box<dyn Fn(&mut Member) -> Result<()>>;
 
 /// How the members of a cluster are started.
@@ -57,7 +59,7 @@ impl ClusterSetup {
     }
 }
 
-/// The members there are.
+/// The current members of a drill's cluster.
 pub(super) struct DrillCluster {
     setup: ClusterSetup,
     folder: PathBuf,
@@ -71,14 +73,16 @@ impl DrillCluster {
         Self::start_with(ClusterSetup::of(program), folder).await
     }
 
-    /// Does the same for any server, with members that `setup` prepares.
+    /// Starts three fresh members of any server kind, prepared by `setup`, and waits until they
+    /// serve.
     pub(super) async fn start_with(setup: ClusterSetup, folder: &Path) -> Result<Self> {
         let mut made = 0;
         let places = (0..3).map(|_| MemberSite::draw(&mut made)).collect::<Result<_>>()?;
         Self::start_at(setup, folder, places, None).await
     }
 
-    /// Does the same, with a proxy in front of each peer port. Its members must not be changed.
+    /// Starts three fresh members with a proxy in front of each peer port. This cluster's
+    /// membership must not be changed.
     pub(super) async fn start_with_proxies(
         program: &Path,
         folder: &Path,
@@ -137,12 +141,12 @@ impl DrillCluster {
         self.sites.len()
     }
 
-    /// The client URLs of all members.
+    /// Returns the client URLs of all members.
     pub(super) fn urls(&self) -> Vec<String> {
         self.sites.iter().map(|site| site.member.client_url().to_owned()).collect()
     }
 
-    /// Where the member that leads is.
+    /// Returns the index of the leader.
     pub(super) async fn leader(&self) -> Result<usize> {
         let deadline = Instant::now() + RECOVERY_DEADLINE;
         loop {
@@ -195,7 +199,7 @@ impl DrillCluster {
         Ok(())
     }
 
-    /// Removes a running member, which must end by itself and say why.
+    /// Removes a running member, which must then exit by itself and log the reason.
     pub(super) async fn remove(&mut self, asked: usize, at: usize) -> Result<()> {
         self.remove_id(asked, self.sites[at].id).await?;
         let mut site = self.sites.remove(at);
@@ -205,7 +209,7 @@ impl DrillCluster {
         Ok(())
     }
 
-    /// Removes a member that does not run.
+    /// Removes a member that is not running.
     pub(super) async fn remove_dead(&mut self, asked: usize, at: usize) -> Result<()> {
         self.remove_id(asked, self.sites[at].id).await?;
         self.sites.remove(at);
@@ -227,7 +231,7 @@ impl DrillCluster {
         self.sites[at].member.kill()
     }
 
-    /// Starts a member that was there before, and waits until it serves.
+    /// Restarts a stopped member and waits until it serves.
     pub(super) async fn start_again(&mut self, at: usize) -> Result<()> {
         let member = &mut self.sites[at].member;
         member.start()?;
@@ -255,7 +259,7 @@ impl DrillCluster {
         Ok(client.status(pb::StatusRequest {}).await?.into_inner().raft_term)
     }
 
-    /// How many snapshots a member said that it received.
+    /// Returns how many snapshots a member has logged as received.
     pub(super) fn snapshots_received(&self, at: usize) -> usize {
         self.times_logged(at, SNAPSHOT_SAID)
     }
@@ -266,7 +270,7 @@ impl DrillCluster {
         String::from_utf8_lossy(&log).matches(text).count()
     }
 
-    /// Writes until the log does not reach back to now.
+    /// Writes large values until the log has been purged past its current last entry.
     pub(super) async fn write_much(&self, asked: usize) -> Result<()> {
         let url = self.sites[asked].member.client_url();
         let now = gauge(url, "engram_raft_last_log_index").await?;
@@ -289,7 +293,8 @@ impl DrillCluster {
         .await
     }
 
-    /// What the member list says that is not so: on every member, the same, as it should be.
+    /// Checks the member list on every member, and returns a finding for each list that differs
+    /// from the expected members.
     pub(super) async fn unlisted(&self) -> Result<Vec<String>> {
         let mut expected: Vec<_> =
             self.sites.iter().map(|site| (site.id, site.name.clone(), false)).collect();
@@ -315,13 +320,13 @@ impl DrillCluster {
     }
 }
 
-/// Where a fresh member will be.
+/// The name and addresses of a new member.
 struct MemberSite {
     name: String,
     client_url: String,
-    /// The URL that its peers call.
+    /// The URL that the member's peers call.
     peer_url: String,
-    /// The port on which it listens for them.
+    /// The port on which the member listens for peers.
     peer_port: u16,
 }
 
@@ -373,13 +378,13 @@ fn loopback_url(port: u16) -> String {
     format!("http://127.0.0.1:{port}")
 }
 
-/// Waits a moment when a later try may succeed.
+/// Pauses briefly if a failed request can be retried.
 ///
-/// *Errors*: the status, when it is final or the deadline has passed.
+/// *Errors*: the status, if it is not retryable or the deadline has passed.
 async fn again_later(status: Status, what: &str, deadline: Instant) -> Result<()> {
     let not_ready = "can only promote a learner member which is in sync with leader";
     let passes = match status.code() {
-        // The outcome is not known after these: a second try would meet the first one's work.
+        // After a timeout the outcome is unknown, so a retry could conflict with the first attempt.
         Code::Unavailable => !status.message().contains("timed out"),
         Code::FailedPrecondition => status.message().ends_with(not_ready),
         _ => false,
@@ -391,7 +396,7 @@ async fn again_later(status: Status, what: &str, deadline: Instant) -> Result<()
     Ok(())
 }
 
-/// The leader and the member's own id.
+/// Returns the leader's ID and the member's own ID.
 async fn status(url: &str) -> Result<(u64, u64)> {
     let mut client = MaintenanceClient::new(process::dial(url).await?);
     let status = client.status(pb::StatusRequest {}).await?.into_inner();

@@ -1,7 +1,7 @@
-//! The drills and how they are carried out.
+//! The membership and failure drills, and how each is performed.
 //!
-//! Invariants: a drill ends with all members voters that serve; a member that is gone has ended by
-//! itself.
+//! Invariants: after a drill, all members are voters and serve requests; a removed member has
+//! exited by itself.
 //!
 //! Must not know: what is checked afterwards.
 
@@ -15,39 +15,39 @@ use super::cluster::DrillCluster;
 use crate::rounds::client::RoundLoad;
 use crate::rounds::{acknowledged, writes_again};
 
-/// Members there are at least between two drills.
+/// The minimum cluster size between two drills.
 const SIZE_MIN: usize = 3;
-/// Members there are at most.
+/// The maximum cluster size.
 const SIZE_MAX: usize = 5;
 
-/// What is done with a member.
+/// A membership change or failure that is applied to a cluster under load.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Drill {
-    /// The leader hands its office to a named follower.
+    /// The leader transfers the leadership to a chosen follower.
     MoveLeader,
-    /// A fresh member that votes at once.
+    /// A new member is added as a voter.
     AddVoter,
-    /// A fresh member that learns, then votes.
+    /// A new member is added as a learner and then promoted.
     AddLearner,
-    /// A follower goes.
+    /// A follower is removed.
     RemoveFollower,
-    /// The leader goes.
+    /// The leader is removed.
     RemoveLeader,
     /// A follower is killed and removed, and a fresh member takes its place.
     Replace,
-    /// SIGTERM to the leader; it is started again.
+    /// The leader is stopped with SIGTERM and restarted.
     RestartLeader,
-    /// SIGTERM to a follower; it is started again.
+    /// A follower is stopped with SIGTERM and restarted.
     RestartFollower,
-    /// SIGKILL to the leader; it is started again.
+    /// The leader is killed with SIGKILL and restarted.
     KillLeader,
-    /// SIGKILL to a follower; it is started again.
+    /// A follower is killed with SIGKILL and restarted.
     KillFollower,
-    /// A follower is away until the log does not reach back to it: it gets a snapshot.
+    /// A follower stays down until the entries it needs are purged, so that it receives a snapshot.
     FarBehind,
 }
 
-/// In this order first, so that a short run has done what matters most.
+/// The drills that every run starts with, so that a short run covers the most important cases.
 const FIRST: [Drill; 8] = [
     Drill::MoveLeader,
     Drill::AddLearner,
@@ -59,7 +59,8 @@ const FIRST: [Drill; 8] = [
     Drill::FarBehind,
 ];
 
-/// What is drawn from later; members that are killed matter more than snapshots, which take long.
+/// The weighted pool of later drills. Kills are more frequent than snapshots, which matter less and
+/// take long.
 const LATER: [Drill; 20] = [
     Drill::MoveLeader,
     Drill::MoveLeader,
@@ -84,7 +85,8 @@ const LATER: [Drill; 20] = [
 ];
 
 impl Drill {
-    /// The drill with this number, one that `size` members can do.
+    /// Picks the drill with this sequence number, among those that a cluster of `size` members
+    /// allows.
     #[must_use]
     pub fn draw(random: &mut ChaCha8Rng, number: u64, size: usize) -> Self {
         let first = usize::try_from(number).ok().and_then(|number| FIRST.get(number).copied());
@@ -103,9 +105,9 @@ impl Drill {
         }
     }
 
-    /// How long no write may be acknowledged. Only a leader that is killed takes an election with
-    /// it; all else is planned, and an office that is handed over is held again at once. A busy
-    /// machine is allowed for.
+    /// Returns the longest allowed time without an acknowledged write during this drill. Only
+    /// killing the leader causes an election; the other drills are planned, and a leadership
+    /// transfer is almost immediate. The limits allow for a busy machine.
     #[must_use]
     pub fn gap_max(self) -> Duration {
         match self {
@@ -115,7 +117,7 @@ impl Drill {
         }
     }
 
-    /// Does it; returns when all members serve again.
+    /// Performs the drill, and returns when all members serve again.
     pub(super) async fn carry_out(
         self,
         cluster: &mut DrillCluster,
@@ -125,7 +127,8 @@ impl Drill {
         let leader = cluster.leader().await?;
         let others = cluster.size() - 1;
         let follower = (leader + 1 + random.random_range(0..others)) % cluster.size();
-        // Any member may be asked for a change: it goes to the leader in one hop.
+        // A membership change can be sent to any member, which forwards it to the leader in one
+        // hop.
         let asked = random.random_range(0..cluster.size());
         match self {
             Self::MoveLeader => cluster.move_leader(leader, follower).await,

@@ -1,6 +1,6 @@
-//! The longest time in which no write was acknowledged, measured while a drill runs.
+//! Measures the longest time without an acknowledged write during a drill.
 //!
-//! Must not know: what was done meanwhile.
+//! Must not know: which drill is running.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -11,23 +11,23 @@ use tokio::task::JoinHandle;
 
 use crate::rounds::client::RoundLoad;
 
-/// Time between two looks at the load's counter: how exact the answer is.
+/// The polling interval for the load's write counter, which determines the measurement's precision.
 const LOOK: Duration = Duration::from_millis(2);
 
-/// A running measurement.
+/// A running measurement of the longest gap between acknowledged writes.
 pub(super) struct GapMeter {
     stop: watch::Sender<bool>,
     task: JoinHandle<Duration>,
 }
 
 impl GapMeter {
-    /// Begins to look at the load's acknowledged writes.
+    /// Starts monitoring the load's acknowledged writes.
     pub(super) fn start(load: &Arc<RoundLoad>) -> Self {
         let (stop, stopped) = watch::channel(false);
         Self { stop, task: tokio::spawn(measure(Arc::clone(load), stopped)) }
     }
 
-    /// Ends, and says how long the longest gap was.
+    /// Stops the measurement and returns the longest gap.
     pub(super) async fn stop(self) -> Result<Duration> {
         self.stop.send_replace(true);
         Ok(self.task.await?)

@@ -1,15 +1,16 @@
-//! Member drills: what operators do with members, on real ones under load, one drill after another.
+//! Member drills: the operations that operators perform on members, run one after another on a real
+//! cluster under load.
 //!
-//! A drill: load on fresh keys, something is done with a member, more load; then quiet, and the
-//! members must agree: each acknowledged write is there, each watcher saw the store's order without
-//! gap, repeat or swap, HashKV and the state digest are equal on all members, and each key's
-//! history is linearizable. Meanwhile it is measured how long no write was acknowledged: a drill
-//! says how long that may be.
+//! A drill starts a load on fresh keys, performs an operation on a member, and continues the load.
+//! Then the load stops and the members must agree: every acknowledged write is present, every
+//! watcher saw the store's order without gaps, duplicates or reordering, HashKV and the state
+//! digest are equal on all members, and each key's history is linearizable. The longest time
+//! without an acknowledged write is also measured, and each drill sets a limit for it.
 //!
-//! Invariants: three to five members, all voters between drills; a drill that could not be done is
-//! a failure; a member that was removed must end by itself and say why.
+//! Invariants: the cluster has three to five members, all voters between drills; a drill that could
+//! not be performed is a failure; a removed member must exit on its own and log the reason.
 //!
-//! Must not know: how a checker decides.
+//! Must not know: how the checkers work.
 
 mod cluster;
 mod drill;
@@ -38,13 +39,13 @@ use crate::rounds::{Summary, acknowledged, verdict};
 use cluster::DrillCluster;
 use gap::GapMeter;
 
-/// Clients that load the cluster, spread over the members there are when a drill begins.
+/// The number of load clients, spread over the members that exist when a drill starts.
 const CLIENTS: usize = 9;
 
-/// Acknowledged writes before a drill, and again after it.
+/// The number of acknowledged writes to wait for before a drill, and again after it.
 const WRITES_AROUND_DRILL: u64 = 60;
 
-/// Runs `drills` drills on one cluster in `folder`, drawn from `seed`.
+/// Runs `drills` drills, chosen randomly from `seed`, on one cluster in `folder`.
 pub async fn run(programs: &Programs, folder: &Path, seed: u64, drills: u64) -> Result<Summary> {
     let mut run = DrillRun::new(DrillCluster::start(&programs.engram, folder).await?, seed);
     let mut random = ChaCha8Rng::seed_from_u64(seed);
@@ -108,7 +109,8 @@ impl DrillRun {
     }
 }
 
-/// Returns the findings, and the longest time without an acknowledged write.
+/// Runs `action` under load and checks the cluster. Returns the findings and the longest time
+/// without an acknowledged write.
 async fn under_load(
     cluster: &mut DrillCluster,
     load: Arc<RoundLoad>,
@@ -143,7 +145,7 @@ async fn under_load(
     let mut of_members = Vec::new();
     for url in &after {
         let at = watchers.iter().position(|(watched, _)| watched == url);
-        // A member that joined delivers what was before it came, too.
+        // A member that joined during the drill must also deliver the events from before it joined.
         of_members.push(at.map_or_else(|| watch(url), |at| watchers.swap_remove(at)).1);
     }
     for (_, watcher) in watchers {

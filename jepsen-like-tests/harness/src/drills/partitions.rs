@@ -19,16 +19,18 @@ use crate::process::{self, POLL, Programs};
 use crate::rounds::Summary;
 use crate::rounds::client::RoundLoad;
 
-/// Five election timeouts are normal. The rest is room for split votes and a busy machine.
+/// The time within which the majority must serve again. Five election timeouts are normal; the rest
+/// is margin for split votes and a busy machine.
 const SERVES_WITHIN: Duration = Duration::from_secs(15);
 
-/// A partition lasts at least this long, so that all election timers run out in it.
+/// The minimum duration of a partition, long enough for all election timers to expire.
 const LASTS_MIN: Duration = Duration::from_secs(3);
 
-/// A request that was forwarded into the partition is given up after this time.
+/// The timeout for a probe request, which may have been forwarded into the partition.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// Makes `partitions` partitions in one cluster in `folder`. The kinds take turns.
+/// Injects `partitions` partitions into one cluster in `folder`, cycling through the kinds of
+/// partition.
 pub async fn run(
     programs: &Programs,
     folder: &Path,
@@ -91,7 +93,7 @@ async fn partition(
     findings
 }
 
-/// Whether the member at `url` serves a linearizable read and a write.
+/// Returns whether the member at `url` serves a linearizable read and a write.
 async fn serves(url: &str) -> bool {
     let calls = async {
         let put = PutRequest { key: "partitioned".into(), ..PutRequest::default() };

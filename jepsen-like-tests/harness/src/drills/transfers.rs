@@ -24,19 +24,22 @@ const TRANSFERS_PER_DRILL: u64 = 50;
 /// A member is paused for at most half of the default election timeout.
 const PAUSE_MAX_MS: u64 = 500;
 
-/// A pause begins at most this long after the request, so that it falls between the steps.
+/// The maximum delay between a transfer request and the pause of a member, so that the pause falls
+/// between the steps of the transfer.
 const PAUSE_DELAY_MAX_MS: u64 = 10;
 
-/// One leader in this many stays for [`LONG_TERM`] first.
+/// One in this many leaders stays in office for [`LONG_TERM`] before it transfers the leadership.
 const LONG_TERM_ONE_IN: u32 = 16;
 
-/// Longer than any election timer, so that the leader's own timer is due.
+/// A leadership duration longer than any election timer, so that the leader's own timer has
+/// expired.
 const LONG_TERM: Duration = Duration::from_secs(2);
 
-/// How long writes may stall: a pause, a transfer, and room for a busy machine.
+/// How long writes may stall: a pause, a transfer, and a margin for a busy machine.
 const GAP_MAX: Duration = Duration::from_secs(5);
 
-/// Makes `transfers` transfers in one cluster in `folder`, with pauses drawn from `seed`.
+/// Performs `transfers` leadership transfers in one cluster in `folder`, with pauses chosen
+/// randomly from `seed`.
 pub async fn run(programs: &Programs, folder: &Path, seed: u64, transfers: u64) -> Result<Summary> {
     let mut run = DrillRun::new(DrillCluster::start(&programs.engram, folder).await?, seed);
     run.client_pause = Duration::from_millis(20);
@@ -57,7 +60,7 @@ pub async fn run(programs: &Programs, folder: &Path, seed: u64, transfers: u64) 
     Ok(run.summary)
 }
 
-/// Makes one transfer, and returns a finding if it went wrong.
+/// Performs one leadership transfer, and returns a finding if it went wrong.
 async fn transfer(
     cluster: &DrillCluster,
     random: &mut ChaCha8Rng,

@@ -43,7 +43,7 @@ pub async fn run(programs: &Programs, folder: &Path, seed: u64, from: &Path) -> 
             Drill::KillLeader.carry_out(cluster, &mut random, load).await.map(|()| Vec::new())
         };
         run.drill("(kill the leader)", GAP_MAX, kill).await?;
-        // The first member is upgraded, and the last is not.
+        // Test snapshots in both directions while the first member is upgraded and the last is not.
         let Some(&(leader, follower)) = [(0, members - 1), (members - 1, 0)].get(at) else { break };
         let snapshot = async |cluster: &mut DrillCluster, load: &RoundLoad| {
             make_leader(cluster, leader, load).await?;
@@ -55,7 +55,7 @@ pub async fn run(programs: &Programs, folder: &Path, seed: u64, from: &Path) -> 
 }
 
 async fn make_leader(cluster: &DrillCluster, target: usize, load: &RoundLoad) -> Result<()> {
-    // Release 0.2.0 fails a transfer now and then, so one more attempt is allowed.
+    // Retry once, because release 0.2.0 occasionally fails a leadership transfer.
     if cluster.move_leader(cluster.leader().await?, target).await.is_err() {
         cluster.move_leader(cluster.leader().await?, target).await?;
     }

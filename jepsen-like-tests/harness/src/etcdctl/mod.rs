@@ -1,5 +1,4 @@
-//! etcdctl transcripts: the same command lines run against the real etcd and against Engram, their
-//! output compared.
+//! Runs the same etcdctl command lines against etcd and against Engram, and compares the output.
 //!
 //! Must not know: how either server works.
 
@@ -16,16 +15,16 @@ use services::etcdserverpb::cluster_client::ClusterClient;
 
 use crate::process::{Member, dial};
 
-/// The script of this crate.
+/// Parses the etcdctl script that is embedded in this crate.
 ///
-/// *Errors*: a line that stands nowhere.
+/// *Errors*: a line comes before the first section, or is not a section, a file or a command.
 pub fn script() -> Result<Vec<Section>> {
     script::parse(include_str!("transcript.txt"))
 }
 
-/// Runs the sections whose name holds `only` against two fresh members, both ready.
+/// Runs the sections whose name contains `only` against two fresh members that are ready.
 ///
-/// *Errors*: etcdctl or a member cannot be reached at all.
+/// *Errors*: etcdctl cannot be run, or a member cannot be reached.
 pub async fn run(
     etcdctl: &Path,
     folder: &Path,
@@ -48,7 +47,8 @@ pub async fn run(
     Ok(transcript.outcome)
 }
 
-/// A member as etcdctl meets it; its ids are its own.
+/// Builds one side of the comparison: the etcdctl environment for a member, and a normalizer that
+/// masks the member's IDs and URLs.
 async fn side(member: &Member, folder: std::path::PathBuf) -> Result<TranscriptSide> {
     let mut client = ClusterClient::new(dial(member.client_url()).await?);
     let list = client.member_list(MemberListRequest::default()).await?.into_inner();

@@ -1,10 +1,11 @@
-//! What etcdctl prints, with what is each server's own taken out: ids, ports, terms, sizes, times.
+//! Normalizes etcdctl's output by masking server-specific values: IDs, ports, terms, sizes and
+//! times.
 //!
-//! Must not know: how it was run.
+//! Must not know: how etcdctl was run.
 
 use programs::transcript::script::ScriptLine;
 
-/// What is a member's own.
+/// The IDs and URLs that are specific to one member.
 pub(super) struct Own {
     pub(super) cluster_id: u64,
     pub(super) member_id: u64,
@@ -12,7 +13,7 @@ pub(super) struct Own {
     pub(super) peer_url: String,
 }
 
-/// JSON members whose numbers are the server's own.
+/// The JSON fields whose numeric values are server-specific.
 const OWN_NUMBERS: &[&str] = &[
     "raft_term",
     "raftTerm",
@@ -29,7 +30,7 @@ const OWN_NUMBERS: &[&str] = &[
 ];
 
 impl Own {
-    /// The output, comparable line by line.
+    /// Returns the normalized lines of a command's output.
     pub(super) fn comparable(&self, line: &ScriptLine, output: &str) -> Vec<String> {
         let is = |words: &[&str]| line.words.iter().zip(words).all(|(word, other)| word == other);
         let measures = is(&["endpoint", "status"]) || is(&["endpoint", "health"]);
@@ -45,8 +46,8 @@ impl Own {
         lines.collect()
     }
 
-    /// The border of a table of members as if the id had all of its digits: one that begins with a
-    /// zero is printed without it.
+    /// Widens the border of a member table as if the ID had all 16 digits. etcdctl omits an ID's
+    /// leading zeros.
     fn border(&self, text: &str) -> String {
         let first = border_of(format!("{:x}", self.member_id).len());
         for corner in ['┌', '├', '└'] {
@@ -71,7 +72,7 @@ impl Own {
     }
 }
 
-/// The border of a column of ids, with a space on each side.
+/// Returns the table border for an ID column, including one space of padding on each side.
 fn border_of(digits: usize) -> String {
     "─".repeat(digits + 2)
 }
@@ -80,7 +81,7 @@ fn numbers(text: &str) -> String {
     OWN_NUMBERS.iter().fold(text.to_owned(), |text, name| number_after(&text, name))
 }
 
-/// The number of a JSON member, or of a line of `-w fields`.
+/// Masks the numeric value of the field `name` in JSON or `-w fields` output.
 fn number_after(text: &str, name: &str) -> String {
     let mut text = text.to_owned();
     for separator in [":", " : "] {
@@ -96,7 +97,7 @@ fn number_after(text: &str, name: &str) -> String {
     text
 }
 
-/// One word: a duration, a key that ends in the lease of its session.
+/// Masks one word if it is a duration, or a key that ends in a session's lease ID.
 fn word(word: &str) -> String {
     let bare = word.trim_matches(['(', ')', ',', '.', '"', ':', '|']);
     let number = bare.trim_end_matches(|unit: char| unit.is_alphabetic());
@@ -114,8 +115,8 @@ fn word(word: &str) -> String {
     word.to_owned()
 }
 
-/// A log line of the client library: when, where in its source, from and to which address, how long
-/// and how much are its own.
+/// Masks the run-specific parts of a client library log line: the timestamp, source location,
+/// addresses, duration and size.
 fn log_line(line: &str) -> String {
     let strings = ["ts", "caller", "target", "size", "took"];
     let line = strings
@@ -124,26 +125,26 @@ fn log_line(line: &str) -> String {
     between(&line, "LocalAddr: '", "'", "local")
 }
 
-/// What stands between two marks, by its name.
+/// Replaces the text between `start` and `end` with a placeholder called `name`.
 fn between(text: &str, start: &str, end: &str, name: &str) -> String {
     let Some(begin) = text.find(start).map(|at| at + start.len()) else { return text.to_owned() };
     let end = text[begin..].find(end).map_or(text.len(), |at| begin + at);
     format!("{}<{name}>{}", &text[..begin], &text[end..])
 }
 
-/// Figures of a member's state: each number is `#`.
+/// Replaces each number in a member's status output with `#`.
 fn figures(text: &str) -> String {
     let mut shown = String::new();
     for letter in text.chars() {
         match letter {
             '0'..='9' | '.' if shown.ends_with('#') => {}
-            // The border of a column is as wide as its figures.
+            // Collapse table borders, because a column's width depends on its numbers.
             '─' if shown.ends_with('─') => {}
             '0'..='9' => shown.push('#'),
             other => shown.push(other),
         }
     }
-    // What a size is counted in follows from the size.
+    // Normalize size units, because the unit depends on the masked size.
     ["kB", "MB", "GB"].iter().fold(shown, |shown, unit| shown.replace(&format!("# {unit}"), "# B"))
 }
 

@@ -1,8 +1,9 @@
-//! Flips bits in a data file of a member, reads known values from it, and then replaces it.
+//! Flips bits in a member's data file, reads known values from the member, and then replaces the
+//! member.
 //!
 //! Invariant checked: the damaged member exits, returns errors or returns the right values.
 //!
-//! Must not know: what a server's files mean.
+//! Must not know: the format of a server's files.
 
 use std::fs::File;
 use std::os::unix::fs::FileExt as _;
@@ -25,13 +26,14 @@ use crate::process::{self, Member, POLL};
 use crate::rounds::client::{RoundLoad, random_text};
 use crate::rounds::{RECOVERY_DEADLINE, writes_again};
 
-/// The known values are most of the data, so that a flipped bit is likely to be in one of them.
+/// The number of known values. They make up most of the data, so a flipped bit is likely to hit one
+/// of them.
 const VALUES: usize = 256;
 const VALUE_BYTES: usize = 4096;
-/// Smaller files hold no values.
+/// The minimum size of a file to damage. Smaller files hold no values.
 const FILE_BYTES_MIN: u64 = 64 << 10;
 const FLIPS: usize = 3;
-/// The random places of a file at which data is looked for.
+/// The maximum number of random file offsets that are probed for non-zero data.
 const PROBES_MAX: usize = 20_000;
 /// A damaged member has this long to start serving, and again for each read.
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(20);
@@ -114,7 +116,7 @@ fn flip_bits(directory: &Path, random: &mut ChaCha8Rng) -> Result<String> {
     bail!("{} has no file with data", directory.display())
 }
 
-/// Returns `None` once the member serves, or else what it did instead.
+/// Returns `None` once the member serves, or a description of how it failed.
 async fn wait_until_serving(member: &mut Member) -> Result<Option<String>> {
     let deadline = Instant::now() + RESPONSE_TIMEOUT;
     while !process::answers(member.client_url()).await {

@@ -1,6 +1,7 @@
 //! Makes a member's wall clock jump forward and back.
 //!
-//! Invariant checked: a jump forward does not end a lease, and a jump back does not prolong one.
+//! Invariant checked: a forward jump does not expire a lease, and a backward jump does not extend
+//! one.
 //!
 //! Must not know: where a server reads the time.
 
@@ -15,15 +16,16 @@ use crate::pause::{self, pause};
 use crate::process::{self, Member};
 
 const YEAR_SECONDS: i64 = 365 * 24 * 3600;
-/// The clock takes these shifts in turn. The last one is behind the true time.
+/// The clock offsets that are applied in order. The last offset is behind the true time.
 const SHIFTS_SECONDS: [i64; 4] = [3600, -3600, 20 * YEAR_SECONDS, -YEAR_SECONDS];
 /// Each shift lasts longer than an election timeout.
 const SHIFT_LASTS: Duration = Duration::from_millis(1500);
-/// This lease outlasts the fault, but not the smallest jump.
+/// The TTL of a lease that outlasts the fault but is shorter than the smallest clock jump.
 const LONG_TTL_SECONDS: i64 = 900;
-/// This lease ends during the fault.
+/// The TTL of a lease that expires during the fault.
 const SHORT_TTL_SECONDS: i64 = 6;
-/// The short lease must end within this time after the last jump, even if an election occurs.
+/// The time after the last jump within which the short lease must expire, even if an election
+/// occurs.
 const EXPIRY_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Shifts the clock several times, sets it right again, and returns a description.
@@ -38,7 +40,8 @@ pub(super) async fn inject(member: &Member, findings: &mut Vec<String>) -> Resul
         member.shift_clock(shift)?;
         pause(SHIFT_LASTS).await;
         let ttl = time_to_live(&mut leases, long).await?;
-        // A new leader adds an election timeout to each lease.
+        // Allow some slack above the TTL, because a new leader extends each lease by an election
+        // timeout.
         if !(LONG_TTL_SECONDS / 2..=LONG_TTL_SECONDS + 60).contains(&ttl) {
             findings.push(format!(
                 "With the clock of {name} shifted by {shift} s, a new lease of {LONG_TTL_SECONDS} \
@@ -58,7 +61,7 @@ pub(super) async fn inject(member: &Member, findings: &mut Vec<String>) -> Resul
     Ok(format!("made the clock of {name} jump by hours and years"))
 }
 
-/// Returns the seconds that a lease has left, or -1 if it has ended.
+/// Returns a lease's remaining TTL in seconds, or -1 if it has expired.
 async fn time_to_live(leases: &mut LeaseClient<Channel>, id: i64) -> Result<i64> {
     pause::until("reading a lease", EXPIRY_TIMEOUT, async || {
         let response = leases.lease_time_to_live(pb::LeaseTimeToLiveRequest { id, keys: false });

@@ -42,7 +42,7 @@ pub(crate) struct FaultTarget<'a> {
     pub(crate) at: usize,
     pub(crate) random: &'a mut ChaCha8Rng,
     pub(crate) load: &'a RoundLoad,
-    /// Wrong responses to the requests that the fault sent itself.
+    /// The incorrect responses to the requests that the fault injection itself sent.
     pub(crate) findings: &'a mut Vec<String>,
 }
 
@@ -124,7 +124,8 @@ pub(crate) fn can_shift_clock(member: &Member) -> bool {
 
 /// Stops the members and their disks. The processes can be inspected until [`restore_power`].
 pub(crate) fn cut_power(members: &mut [&mut Member]) -> Result<()> {
-    // Order: a member that still ran would see its disk fail, which is another fault.
+    // Order: freeze the processes first. A running member would see its disk fail, which is a
+    // different fault.
     members.iter().try_for_each(|member| member.freeze())?;
     members.iter_mut().try_for_each(|member| member.disk()?.cut_power())
 }
@@ -140,7 +141,7 @@ pub(crate) fn restore_power(members: &mut [&mut Member]) -> Result<()> {
     members.iter_mut().try_for_each(|member| member.start())
 }
 
-/// Freezes the disk with only moments in between, and returns the number of stalls.
+/// Repeatedly freezes the disk, with only brief gaps in between, and returns the number of stalls.
 async fn stall_disk(member: &mut Member, random: &mut ChaCha8Rng) -> Result<u32> {
     let (began, mut stalls) = (Instant::now(), 0);
     while began.elapsed() < SLOW_FOR {

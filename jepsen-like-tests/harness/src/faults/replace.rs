@@ -18,7 +18,7 @@ pub(crate) async fn replace_member(member: &mut Member, healthy_url: &str) -> Re
     member.kill()?;
     let peer_urls = vec![member.flag("--initial-advertise-peer-urls")?.to_owned()];
     let mut cluster = ClusterClient::new(process::dial(healthy_url).await?);
-    // A call that fails may have taken effect, so each attempt starts from the list.
+    // A failed call may still have taken effect, so each attempt starts by reading the member list.
     let mut advance = async || {
         let list = cluster.member_list(pb::MemberListRequest { linearizable: true }).await?;
         match list.get_ref().members.iter().find(|listed| listed.peer_urls == peer_urls) {

@@ -1,25 +1,26 @@
-//! The expressions of etcd's published alerts and dashboard (`contrib/mixin` of etcd), as facts.
+//! The PromQL expressions of etcd's published alerts and dashboard (etcd's `contrib/mixin`).
 //!
-//! `{S}` stands for the selector of etcd's instances, `{D}` for a dashboard's selector, `{I}` for
-//! the labels of an instance. Must not know: how they are evaluated.
+//! `{S}` stands for the selector of etcd's instances, `{D}` for a dashboard's selector, and `{I}`
+//! for the labels of an instance. Must not know: how the expressions are evaluated.
 
-/// The selector that the alerts are made with.
+/// The label selector that the alerts use.
 pub(super) const SELECTOR: &str = "job=~\".*etcd.*\"";
 /// The selector of a dashboard after its variables are chosen.
 pub(super) const DASHBOARD: &str = "job=\"test-etcd\", cluster=\"test\"";
-/// The labels that tell instances apart.
+/// The labels that distinguish instances.
 pub(super) const INSTANCE: &str = "instance, pod";
 
-/// What an alert's condition must be while all is well.
+/// The expected state of an alert while the cluster is healthy.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Calm {
-    /// It does not fire.
+    /// The alert must not fire.
     Quiet,
-    /// It depends on how fast the machine is, or on hours of history: it is only evaluated.
+    /// The alert may fire, because it depends on the machine's speed or on hours of history. It is
+    /// only evaluated.
     Open,
 }
 
-/// An alert: its name, what it looks at, its condition.
+/// An alert: its name, its expression, its condition, and its expected state in a healthy cluster.
 pub(super) type Alert = (&'static str, &'static str, &'static str, Calm);
 
 use Calm::{Open, Quiet};
@@ -67,9 +68,9 @@ pub(super) const PANELS: &[(&str, &str)] = &[
     ("Proposals failed", r#"sum(rate(etcd_server_proposals_failed_total{{D}}[1m]))"#),
 ];
 
-/// An expression with its selectors filled in.
+/// Returns an expression with its selector placeholders filled in.
 pub(super) fn filled(expression: &str) -> String {
-    // Not by a formatting macro: the braces are PromQL's.
+    // Use plain replacement instead of a formatting macro, because PromQL also uses braces.
     expression.replace("{S}", SELECTOR).replace("{D}", DASHBOARD).replace("{I}", INSTANCE)
 }
 

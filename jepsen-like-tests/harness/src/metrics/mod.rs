@@ -1,8 +1,8 @@
-//! A real Prometheus scrapes three members and evaluates etcd's alerts and dashboard: every panel
-//! has values, no alert fires while all is well, and the right ones fire when members are gone.
-//! Before that, `values` compares the counters with those of the real etcd.
+//! Checks etcd's alerts and dashboard with a real Prometheus that scrapes three members: every
+//! panel has values, no alert fires while the cluster is healthy, and the right alerts fire when
+//! members are killed. Before that, `values` compares the counters with etcd's.
 //!
-//! Must not know: which series there are; that is what the expressions say.
+//! Must not know: which metrics exist; the expressions determine that.
 
 mod expressions;
 mod prometheus;
@@ -18,15 +18,15 @@ use crate::process::{self, Member, POLL, Programs, ServerKind};
 use expressions::{ALERTS, Calm, PANELS, filled};
 use prometheus::{Prometheus, Sample};
 
-/// How long a panel may stay empty, or an alert quiet that should fire.
+/// How long to wait for a panel to have values, or for an expected alert to fire.
 const DEADLINE: Duration = Duration::from_secs(40);
 
-/// How it went.
+/// The result of the metrics suite.
 #[derive(Debug, Default)]
 pub struct MetricsOutcome {
-    /// Expressions that returned the expected result.
+    /// The number of expressions that returned the expected result.
     pub passed: u64,
-    /// Those that did not.
+    /// The descriptions of the expressions that returned an unexpected result.
     pub findings: Vec<String>,
 }
 
@@ -39,9 +39,9 @@ impl MetricsOutcome {
     }
 }
 
-/// Runs it in `folder`.
+/// Runs the metrics suite in `folder`.
 ///
-/// *Errors*: what keeps it from working, a missing Prometheus among them.
+/// *Errors*: a failure that prevents the run, such as a missing Prometheus binary.
 pub async fn run(
     programs: &Programs,
     folder: &Path,
@@ -73,7 +73,8 @@ pub async fn run(
     Ok(outcome)
 }
 
-/// Streams that stay open beside the requests.
+/// Sends puts to each member and opens a watch on it. Returns the watch streams, which must stay
+/// open.
 async fn load(urls: &[String]) -> Result<Vec<OpenResponse>> {
     let mut streams = Vec::new();
     for url in urls {
@@ -117,7 +118,7 @@ async fn look_at_panels(
     Ok(())
 }
 
-/// What is known of a panel's values in this cluster.
+/// Returns whether a panel's samples have the values expected in this cluster.
 fn says_enough(title: &str, samples: &[Sample], members: usize) -> bool {
     let first = samples.first().map_or(0.0, |sample| sample.value);
     let each = samples.len() == members;
@@ -139,14 +140,15 @@ async fn look_at_alerts(prometheus: &Prometheus, outcome: &mut MetricsOutcome) -
         let fired = prometheus.query(&whole).await?;
         let wrong = (*calm == Calm::Quiet && !fired.is_empty())
             .then(|| format!("fires without a reason: {fired:?}"));
-        // Minutes of history are needed for the one with a subquery.
+        // The alert with a subquery needs minutes of history, so its expression may return nothing.
         let seen = left.contains("[15m:1m]") || !prometheus.query(&filled(left)).await?.is_empty();
         outcome.add(name, wrong.or_else(|| (!seen).then(|| "looks at nothing".to_owned())));
     }
     Ok(())
 }
 
-/// The alerts report the loss of one member; with two members gone there is no leader.
+/// Kills two members one after the other, and checks that the alerts report the lost member and
+/// then the missing leader.
 async fn lose_members(
     prometheus: &Prometheus,
     mut members: Vec<Member>,

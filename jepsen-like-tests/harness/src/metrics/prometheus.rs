@@ -1,6 +1,6 @@
-//! A Prometheus of its own: started, asked, and ended with the value that owns it.
+//! Starts and queries a Prometheus process, which is stopped when its owner is dropped.
 //!
-//! Must not know: what is asked.
+//! Must not know: which queries are run.
 
 use std::path::Path;
 use std::process::Command;
@@ -15,7 +15,7 @@ use crate::process::POLL;
 
 const READY_DEADLINE: Duration = Duration::from_secs(30);
 
-/// One sample of an answer.
+/// One sample of a query result.
 #[derive(Debug)]
 pub(super) struct Sample {
     pub(super) value: f64,
@@ -28,7 +28,7 @@ pub(super) struct Prometheus {
 }
 
 impl Prometheus {
-    /// Starts it over these members and waits until it has scraped each.
+    /// Starts Prometheus with the members as targets, and waits until it has scraped each of them.
     pub(super) async fn start(program: &Path, folder: &Path, members: &[String]) -> Result<Self> {
         let port = free_ports(1)?[0];
         let configuration = folder.join("prometheus.yml");
@@ -55,9 +55,9 @@ impl Prometheus {
         }
     }
 
-    /// Evaluates an expression now.
+    /// Evaluates an expression at the current time.
     ///
-    /// *Errors*: also when Prometheus refuses the expression.
+    /// *Errors*: includes Prometheus rejecting the expression.
     pub(super) async fn query(&self, expression: &str) -> Result<Vec<Sample>> {
         let form = format!("query={}", escaped(expression));
         let kind = "Content-Type: application/x-www-form-urlencoded\r\n";
@@ -88,7 +88,7 @@ fn configured(members: &[String]) -> String {
     )
 }
 
-/// As a form writes it.
+/// Percent-encodes text for use in a form body.
 fn escaped(text: &str) -> String {
     let mut escaped = String::new();
     for byte in text.bytes() {

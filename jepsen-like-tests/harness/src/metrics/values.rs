@@ -1,6 +1,7 @@
-//! Puts the same load on one Engram member and one etcd, and compares how far their series move.
+//! Applies the same load to one Engram member and one etcd member, and compares how much their
+//! metrics change.
 //!
-//! Invariant: etcd is the only reference; no expected value is written here.
+//! Invariant: etcd is the only reference; no expected value is hard-coded.
 
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -20,7 +21,7 @@ use super::{DEADLINE, MetricsOutcome};
 use crate::http_client;
 use crate::process::{self, Member, POLL, Programs, ServerKind};
 
-/// Series that must move exactly as in etcd, summed over their labels.
+/// The metrics that must change by exactly the same amount as in etcd, summed over their labels.
 const EXACT: &[&str] = &[
     "etcd_debugging_lease_granted_total",
     "etcd_debugging_lease_revoked_total",
@@ -49,11 +50,13 @@ const EXACT: &[&str] = &[
     "grpc_server_started_total",
 ];
 
-/// Responses carry the ids of the cluster and the member, whose encoded lengths differ.
+/// The sent-bytes metric, which is compared with a tolerance because responses carry cluster and
+/// member IDs of varying encoded length.
 const SENT_BYTES: &str = "etcd_network_client_grpc_sent_bytes_total";
-/// *Units*: bytes by which those two ids can differ in one response.
+/// The amount by which the encoded cluster and member IDs can differ in one response. *Units*:
+/// bytes.
 const ID_BYTES_SPREAD: f64 = 8.0;
-/// Requests in each step that repeats one.
+/// The number of requests in each step that repeats a request.
 const REQUESTS: usize = 200;
 
 /// One step of the load.
@@ -92,7 +95,7 @@ type Totals = BTreeMap<String, f64>;
 struct Target {
     member: Member,
     channel: Channel,
-    /// Kept open, so that the gauges of watches move.
+    /// A watch stream that is kept open, so that the watch gauges change.
     watch: Option<tonic::Streaming<pb::WatchResponse>>,
 }
 
@@ -108,7 +111,7 @@ pub(super) async fn compare(
         let before = [engram.scrape().await?, etcd.scrape().await?];
         engram.run(step).await?;
         etcd.run(step).await?;
-        // Both servers count some things only after they have responded.
+        // Poll, because both servers update some metrics only after they have responded.
         let deadline = Instant::now() + DEADLINE;
         let differences = loop {
             let differences = differences(&before, &[engram.scrape().await?, etcd.scrape().await?]);
@@ -123,7 +126,8 @@ pub(super) async fn compare(
     Ok(())
 }
 
-/// Returns the series that moved differently. Each array has Engram's totals, then etcd's.
+/// Returns the metrics that changed by different amounts. Each array has Engram's totals, then
+/// etcd's.
 fn differences(before: &[Totals; 2], after: &[Totals; 2]) -> Vec<String> {
     let moved = |name: &str| {
         let value = |totals: &Totals| totals.get(name).copied().unwrap_or(0.0);
@@ -146,7 +150,7 @@ impl Target {
         member.ready().await?;
         let channel = process::dial(member.client_url()).await?;
         let target = Self { member, channel, watch: None };
-        // etcd proposes its cluster version by itself after the start.
+        // Wait for the cluster version, because etcd proposes it on its own after startup.
         let deadline = Instant::now() + DEADLINE;
         while !target.scrape().await?.contains_key("etcd_cluster_version") {
             ensure!(Instant::now() < deadline, "{kind:?} has no cluster version");
@@ -250,7 +254,8 @@ fn operation(request: Operation) -> pb::RequestOp {
     pb::RequestOp { request: Some(request) }
 }
 
-/// Kubernetes' update: puts a key if it has its first version, and reads it otherwise.
+/// Builds a Kubernetes-style update transaction, which puts a key if its version is 1 and reads it
+/// otherwise.
 fn swap(n: usize) -> pb::TxnRequest {
     let target_union = Some(pb::compare::TargetUnion::Version(1));
     pb::TxnRequest {

@@ -28,7 +28,7 @@ const IMAGE_BYTES: u64 = 4 << 30;
 pub(crate) struct Disk {
     image: File,
     directory: PathBuf,
-    /// The running `disk.sh`.
+    /// The running `disk.sh` process, which holds the mount namespace.
     holder: Child,
 }
 
@@ -82,7 +82,7 @@ impl Disk {
         self.fsfreeze("--freeze")
     }
 
-    /// Lets the blocked writes continue.
+    /// Unfreezes the file system, so that blocked writes continue.
     pub(crate) fn thaw(&mut self) -> Result<()> {
         self.fsfreeze("--unfreeze")
     }
@@ -98,7 +98,8 @@ impl Disk {
         Ok(())
     }
 
-    /// Copies the files into the directory below the mount, where they outlive the disk.
+    /// Copies the disk's files into the directory underneath the mount point, where they outlive
+    /// the disk.
     pub(super) fn save(&self) -> Result<()> {
         run_command(Command::new("cp").arg("-a").arg(self.path().join(".")).arg(&self.directory))
     }
@@ -119,7 +120,7 @@ impl Disk {
 
 impl Drop for Disk {
     fn drop(&mut self) {
-        // `wait` closes the script's input first, which ends it.
+        // `wait` closes the script's standard input first, which makes the script exit.
         let _ = self.holder.wait();
     }
 }
@@ -131,7 +132,7 @@ fn empty_image() -> Result<File> {
     Ok(image)
 }
 
-/// Copies an image without its holes.
+/// Copies a disk image, skipping its holes.
 fn copy_image(mut image: &File) -> Result<File> {
     let mut copy = empty_image()?;
     let mut end = 0;
@@ -152,7 +153,7 @@ fn path_of(file: &File) -> String {
     format!("/proc/{}/fd/{}", std::process::id(), file.as_raw_fd())
 }
 
-/// Runs a command to its end, and returns its error output if it fails.
+/// Runs a command to completion. If the command fails, the error contains its standard error.
 pub(crate) fn run_command(command: &mut Command) -> Result<()> {
     let program = command.get_program().display().to_string();
     let output = command.output().with_context(|| format!("running {program}"))?;

@@ -14,11 +14,11 @@ use anyhow::{Context as _, Result};
 use super::Member;
 use super::disk::{Disk, run_command};
 
-/// A member's machine. By default it is the machine of the harness.
+/// The environment in which a member's process runs. By default it is the harness's own machine.
 #[derive(Debug, Default)]
 pub(crate) struct Machine {
     disk: Option<Disk>,
-    /// The file that the harness shares with `clock.c`.
+    /// The file through which the harness passes the clock offset to the preloaded `clock.c`.
     clock: Option<File>,
     libraries: Vec<String>,
     variables: Vec<(&'static str, String)>,
@@ -60,7 +60,8 @@ impl Member {
         }
     }
 
-    /// Keeps the files of the member's own disk, if it has one, after the harness has ended.
+    /// Saves the files of the member's simulated disk, if it has one, so that they remain after the
+    /// harness exits.
     pub(crate) fn save_data(&self) {
         if let Some(Err(error)) = self.machine.disk.as_ref().map(Disk::save) {
             println!("not all files of a member were kept: {error:#}");
@@ -91,7 +92,8 @@ impl Member {
         Ok(u64::from_ne_bytes(count))
     }
 
-    /// Plants a missing sync. `skip_sync.c` describes the variables.
+    /// Makes the member skip syncs of files whose path contains `path_part`. `skip_sync.c`
+    /// describes the variables.
     pub(crate) fn skip_syncs(&mut self, variable: &'static str, path_part: &str) -> Result<()> {
         self.machine.variables.push((variable, path_part.to_owned()));
         self.preload("skip_sync", include_str!("../faults/skip_sync.c"))

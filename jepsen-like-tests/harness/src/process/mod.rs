@@ -1,9 +1,10 @@
-//! Members: started, waited for, stopped, frozen, killed and started again.
+//! Manages member processes: starting, waiting for readiness, stopping, freezing, killing and
+//! restarting.
 //!
-//! Invariants: a process ends with the value that owns it; ready means that a linearizable read was
-//! answered, not that a line was printed.
+//! Invariants: a process is stopped when its owner is dropped; a member is ready when it serves a
+//! linearizable read, not when it logs a line.
 //!
-//! Must not know: which faults a run wants.
+//! Must not know: which faults a run injects.
 
 pub(crate) mod disk;
 pub(crate) mod machine;
@@ -22,18 +23,18 @@ use self::machine::Machine;
 
 pub use programs::{Programs, free_ports};
 
-/// How long a server may take until it answers.
+/// How long a server may take to become ready.
 const READY_DEADLINE: Duration = Duration::from_secs(60);
 
-/// Time between two looks at a condition.
+/// The interval between checks of a condition.
 pub const POLL: Duration = Duration::from_millis(20);
 
 /// Which server is started.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum ServerKind {
-    /// The real etcd.
+    /// The upstream etcd binary.
     Etcd,
-    /// Ours.
+    /// The Engram binary under test.
     Engram,
 }
 
@@ -50,25 +51,25 @@ pub struct Member {
 }
 
 impl Member {
-    /// Describes a member; nothing is started yet.
+    /// Creates a member description without starting the process.
     #[must_use]
     pub fn new(program: PathBuf, arguments: Vec<String>, log: PathBuf, client_url: String) -> Self {
         Self { program, arguments, log, client_url, machine: Machine::default(), process: None }
     }
 
-    /// Its client URL.
+    /// Returns the member's client URL.
     #[must_use]
     pub fn client_url(&self) -> &str {
         &self.client_url
     }
 
-    /// Its process id while it runs.
+    /// Returns the member's process ID while it is running.
     #[must_use]
     pub fn pid(&self) -> Option<u32> {
         self.process.as_ref().map(Process::pid)
     }
 
-    /// Its flags.
+    /// Returns the member's command-line arguments.
     #[must_use]
     pub fn arguments(&self) -> &[String] {
         &self.arguments
@@ -81,29 +82,29 @@ impl Member {
         value.with_context(|| format!("the member has no {flag}"))
     }
 
-    /// Adds a flag after the others; it holds from the next start.
+    /// Appends a command-line argument, which takes effect at the next start.
     pub fn add_argument(&mut self, argument: String) {
         self.arguments.push(argument);
     }
 
-    /// Replaces its program from the next start on.
+    /// Replaces the member's binary, which takes effect at the next start.
     pub fn set_program(&mut self, program: PathBuf) {
         self.program = program;
     }
 
-    /// Resident memory in bytes; 0 when it does not run.
+    /// Returns the member's resident memory in bytes, or 0 if it is not running.
     #[must_use]
     pub fn resident_bytes(&self) -> u64 {
         self.process.as_ref().map_or(0, Process::resident_bytes)
     }
 
-    /// Where its output goes.
+    /// Returns the path of the member's log file.
     #[must_use]
     pub fn log(&self) -> &Path {
         &self.log
     }
 
-    /// Starts the process; does not wait for it.
+    /// Starts the member's process without waiting for it to become ready.
     pub fn start(&mut self) -> Result<()> {
         let mut command = self.machine.command(&self.program);
         command
@@ -115,7 +116,7 @@ impl Member {
         Ok(())
     }
 
-    /// Waits until a linearizable read is answered.
+    /// Waits until the member serves a linearizable read.
     pub async fn ready(&mut self) -> Result<()> {
         let deadline = Instant::now() + READY_DEADLINE;
         loop {
@@ -132,17 +133,17 @@ impl Member {
         }
     }
 
-    /// How it ended by itself, if it did.
+    /// Returns the exit status if the process has exited on its own.
     pub fn status(&mut self) -> Result<Option<std::process::ExitStatus>> {
         self.process.as_mut().ok_or_else(not_running)?.status()
     }
 
-    /// Sends SIGKILL and waits for the end.
+    /// Sends SIGKILL and waits for the process to exit.
     pub fn kill(&mut self) -> Result<()> {
         self.process.take().ok_or_else(not_running)?.kill()
     }
 
-    /// Sends SIGTERM and waits for the end; returns how long it took.
+    /// Sends SIGTERM, waits for the process to exit, and returns how long that took.
     pub async fn terminate(&mut self) -> Result<Duration> {
         let started = Instant::now();
         self.signal(Signal::TERM)?;
@@ -156,7 +157,7 @@ impl Member {
         Ok(started.elapsed())
     }
 
-    /// Waits until the process ends by itself.
+    /// Waits until the process exits on its own.
     pub async fn ended(&mut self) -> Result<()> {
         let started = Instant::now();
         let mut process = self.process.take().ok_or_else(not_running)?;
@@ -174,7 +175,7 @@ impl Member {
         self.signal(Signal::STOP)
     }
 
-    /// Lets a frozen process go on (SIGCONT).
+    /// Resumes a frozen process (SIGCONT).
     pub fn thaw(&self) -> Result<()> {
         self.signal(Signal::CONT)
     }
@@ -183,7 +184,7 @@ impl Member {
         self.process.as_ref().ok_or_else(not_running)?.signal(signal)
     }
 
-    /// The last lines the process wrote.
+    /// Returns the last lines of the member's log.
     #[must_use]
     pub fn tail(&self) -> String {
         programs::tail(&self.log)
@@ -194,7 +195,7 @@ fn not_running() -> anyhow::Error {
     anyhow!("the member does not run")
 }
 
-/// Whether a linearizable read is answered.
+/// Returns whether the server at `url` serves a linearizable read.
 pub(crate) async fn answers(url: &str) -> bool {
     let Ok(channel) = dial(url).await else { return false };
     let mut request =
@@ -203,15 +204,16 @@ pub(crate) async fn answers(url: &str) -> bool {
     KvClient::new(channel).range(request).await.is_ok()
 }
 
-/// One connection to a client URL.
+/// Opens a gRPC connection to a client URL.
 pub async fn dial(url: &str) -> Result<Channel> {
     let endpoint = Endpoint::from_shared(url.to_owned())?.connect_timeout(Duration::from_secs(2));
     Ok(endpoint.tcp_nodelay(true).connect().await?)
 }
 
-/// A cluster of members that name each other by etcd's static bootstrap flags.
+/// Describes a cluster of `size` members configured with etcd's static bootstrap flags, without
+/// starting them.
 ///
-/// Both servers take the same flags; `extra` follows them.
+/// etcd and Engram take the same flags; `extra` is appended to them.
 pub fn cluster(
     programs: &Programs,
     kind: ServerKind,

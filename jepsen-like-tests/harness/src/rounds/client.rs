@@ -1,9 +1,10 @@
-//! The load: clients that read, write, swap and delete a few keys and record the responses.
+//! The load generator: clients that read, write, compare-and-swap and delete a few keys, and record
+//! the responses.
 //!
-//! Invariants: a client has one operation at a time; a value is written once; an error, whatever it
-//! says, leaves a write's outcome unknown.
+//! Invariants: a client has one operation in flight at a time; each value is written only once; any
+//! error on a request that was sent leaves a write's outcome unknown.
 //!
-//! Must not know: which fault is on.
+//! Must not know: which fault is active.
 
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex};
@@ -26,24 +27,24 @@ use tonic::{Request, Status};
 use crate::access::{ClientAccess, ClientLine};
 use checkers::history::{ClientAction, Operation, ReadValue, SwapOutcome};
 
-/// How long a client waits for an answer.
+/// How long a client waits for a response.
 const ANSWER_DEADLINE: Duration = Duration::from_secs(3);
 
-/// Keys of a round: few enough that clients meet.
+/// The number of keys per round, small enough that clients contend for them.
 const KEYS: u64 = 12;
 
-/// What the clients of a round share.
+/// The state shared by the load clients of a round.
 pub(crate) struct RoundLoad {
     seed: u64,
     round: u64,
-    /// What the keys begin with.
+    /// The prefix of all keys of this load.
     prefix: String,
     started: Instant,
     /// How long a client waits between two operations.
     between: Duration,
     stopped: AtomicBool,
     acknowledged: AtomicU64,
-    /// Raised by a fault; operations carry the epoch they were sent in.
+    /// A counter that each fault increments. Operations record the epoch in which they were sent.
     epoch: AtomicU64,
     acknowledged_of_epoch: Mutex<(u64, u64)>,
     errors: Mutex<Vec<RequestError>>,
@@ -63,7 +64,7 @@ impl RoundLoad {
         Self::below("", seed, round, Instant::now())
     }
 
-    /// A load whose keys all begin with `prefix`; times count from `started`.
+    /// Creates a load whose keys all start with `prefix` and whose timestamps count from `started`.
     pub(crate) fn below(prefix: &str, seed: u64, round: u64, started: Instant) -> Self {
         Self {
             seed,
@@ -79,7 +80,7 @@ impl RoundLoad {
         }
     }
 
-    /// The same with clients that wait between two operations.
+    /// Returns this load with clients that pause for `between` after each operation.
     pub(crate) fn with_pauses(self, between: Duration) -> Self {
         Self { between, ..self }
     }
@@ -89,7 +90,7 @@ impl RoundLoad {
         self.between
     }
 
-    /// Returns the generator of one client.
+    /// Returns the seeded random number generator of one client.
     pub(crate) fn random(&self, stream: usize) -> ChaCha8Rng {
         ChaCha8Rng::seed_from_u64(self.seed ^ (self.round << 16) ^ ((stream as u64) << 48))
     }
@@ -117,24 +118,25 @@ impl RoundLoad {
         self.stopped.load(Ordering::Acquire)
     }
 
-    /// What its keys begin with.
+    /// Returns the prefix of this load's keys.
     pub(crate) fn prefix(&self) -> &str {
         &self.prefix
     }
 
-    /// Acknowledged writes so far.
+    /// Returns the number of writes acknowledged so far.
     pub(crate) fn acknowledged(&self) -> u64 {
         self.acknowledged.load(Ordering::Acquire)
     }
 
-    /// Begins an epoch: writes sent from now on are counted for it.
+    /// Starts a new epoch and returns its number. Writes sent afterwards are counted for that
+    /// epoch.
     pub(crate) fn next_epoch(&self) -> u64 {
         let epoch = self.epoch.fetch_add(1, Ordering::AcqRel) + 1;
         *self.of_epoch() = (epoch, 0);
         epoch
     }
 
-    /// Acknowledged writes that were sent in the epoch.
+    /// Returns the number of acknowledged writes that were sent in `epoch`.
     pub(crate) fn acknowledged_in(&self, epoch: u64) -> u64 {
         let (current, count) = *self.of_epoch();
         if current == epoch { count } else { 0 }
@@ -152,13 +154,13 @@ impl RoundLoad {
         self.acknowledged_of_epoch.lock().unwrap_or_else(std::sync::PoisonError::into_inner)
     }
 
-    /// Nanoseconds since the load's beginning of time.
+    /// Returns the nanoseconds elapsed since the load's start time.
     pub(crate) fn now_ns(&self) -> u64 {
         u64::try_from(self.started.elapsed().as_nanos()).unwrap_or(u64::MAX)
     }
 }
 
-/// Starts the clients; each ends soon after [`RoundLoad::stop`] with its operations.
+/// Starts the clients. Each task returns its recorded operations soon after [`RoundLoad::stop`].
 pub(crate) fn start(
     load: &Arc<RoundLoad>,
     endpoints: &[ClientAccess],
@@ -185,7 +187,7 @@ struct RoundClient {
     operations: Vec<Operation>,
 }
 
-/// An answer's revision and what it said.
+/// The revision of a response and the action that it confirms.
 pub(crate) type RoundAnswer = (i64, ClientAction);
 
 impl RoundClient {
@@ -198,7 +200,8 @@ impl RoundClient {
         while !self.load.is_stopped() {
             let between = self.load.between;
             if !self.one(&mut kv).await {
-                // A member that is down refuses at once; this keeps the loop from spinning on it.
+                // A member that is down refuses connections immediately, so pause to avoid a busy
+                // loop.
                 crate::pause::pause(between.max(Duration::from_millis(5))).await;
             } else if !between.is_zero() {
                 crate::pause::pause(between).await;
@@ -207,7 +210,7 @@ impl RoundClient {
         self.operations
     }
 
-    /// One operation; false when it was not answered.
+    /// Runs one random operation. Returns false if the request failed.
     async fn one(&mut self, kv: &mut KvClient<ClientLine>) -> bool {
         let key = self.key();
         let (sent_in, invoked_ns) = (self.load.epoch.load(Ordering::Acquire), self.load.now_ns());
@@ -230,7 +233,7 @@ impl RoundClient {
         format!("{}k{}", self.load.prefix, self.random.random_range(0..KEYS))
     }
 
-    /// Writes two keys in one transaction: two operations at one revision.
+    /// Writes two keys in one transaction, and records two operations with the same revision.
     async fn pair(&mut self, kv: &mut KvClient<ClientLine>, key: String) -> bool {
         let (sent_in, invoked_ns) = (self.load.epoch.load(Ordering::Acquire), self.load.now_ns());
         let mut other = self.key();
@@ -247,7 +250,7 @@ impl RoundClient {
         reply.is_ok()
     }
 
-    /// Reads, then swaps what was read: two operations.
+    /// Reads a key and then compare-and-swaps the value that was read, and records both operations.
     async fn swap(&mut self, kv: &mut KvClient<ClientLine>, key: String) -> bool {
         let invoked_ns = self.load.now_ns();
         let reply = read(kv, &key).await;
@@ -311,13 +314,13 @@ impl RoundClient {
                 });
                 false
             }
-            // A read without an answer says nothing.
+            // A failed read gives no information, so it is not recorded.
             (Err(_), None) => false,
         }
     }
 }
 
-/// Whether the connection was refused, so that the request never left.
+/// Returns whether the connection was refused, which means that the request was never sent.
 fn was_refused(status: &Status) -> bool {
     let mut cause = std::error::Error::source(status);
     while let Some(error) = cause {
@@ -380,7 +383,7 @@ pub(crate) async fn delete(
     Ok((revision(answer.header.as_ref()), ClientAction::Delete { existed }))
 }
 
-/// Puts two keys at once; gives the revision.
+/// Puts two keys in one transaction and returns its revision.
 async fn write_pair(
     kv: &mut KvClient<ClientLine>,
     pair: &[(String, String); 2],
@@ -394,7 +397,8 @@ async fn write_pair(
     Ok(revision(answer.header.as_ref()))
 }
 
-/// Kubernetes' update: put if the mod revision is as read, else read again.
+/// Performs a Kubernetes-style update: puts the value if the key's mod revision is unchanged, and
+/// reads the key otherwise.
 async fn swap(
     kv: &mut KvClient<ClientLine>,
     key: &str,

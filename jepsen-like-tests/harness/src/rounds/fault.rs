@@ -1,6 +1,6 @@
-//! The faults and how they are installed and ended.
+//! The faults of the crash rounds, and how each is injected and healed.
 //!
-//! Must not know: what is checked afterwards.
+//! Must not know: which checks run afterwards.
 
 use std::time::{Duration, Instant};
 
@@ -14,23 +14,24 @@ use super::client::RoundLoad;
 use super::{RECOVERY_DEADLINE, acknowledged};
 use crate::process::{self, Member, POLL};
 
-/// What happens to the cluster in a round.
+/// The fault that is injected into the cluster in a round.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Fault {
-    /// SIGKILL to the leader; it is started again when the others write.
+    /// Kills the leader with SIGKILL, and restarts it once the other members accept writes.
     KillLeader,
-    /// SIGSTOP to the leader; SIGCONT when the others write.
+    /// Freezes the leader with SIGSTOP, and resumes it once the other members accept writes.
     FreezeLeader,
-    /// SIGKILL to all three at once; all are started again.
+    /// Kills all three members at once with SIGKILL, and restarts them.
     KillAll,
-    /// SIGKILL to a follower; it is started again after more writes.
+    /// Kills a follower with SIGKILL, and restarts it after more writes.
     KillFollower,
-    /// SIGTERM to the leader, which hands over; it is started again.
+    /// Stops the leader with SIGTERM, so that it transfers the leadership, and restarts it.
     StopLeader,
 }
 
 impl Fault {
-    /// The fault of a round: the first five rounds have one of each, the rest are drawn.
+    /// Returns the fault for a round. The first five rounds use each fault once, and later rounds
+    /// choose randomly.
     #[must_use]
     pub fn draw(seed: u64, round: u64) -> Self {
         const ALL: [Fault; 5] = [
@@ -45,8 +46,8 @@ impl Fault {
         ALL.get(index).copied().unwrap_or_else(|| ALL[random.random_range(0..ALL.len())])
     }
 
-    /// Installs the fault, waits until writes are acknowledged in spite of it where they can be,
-    /// and ends it; returns how long no write was acknowledged.
+    /// Injects the fault, waits until writes are acknowledged despite it where that is possible,
+    /// and heals it. Returns how long no write was acknowledged.
     pub(super) async fn strike(self, members: &mut [Member], load: &RoundLoad) -> Result<Duration> {
         let leader = leader(members).await?;
         let follower = (leader + 1) % members.len();
@@ -94,7 +95,7 @@ impl Fault {
     }
 }
 
-/// The number of the member that leads.
+/// Waits for a leader and returns its index in `members`.
 async fn leader(members: &[Member]) -> Result<usize> {
     let deadline = Instant::now() + RECOVERY_DEADLINE;
     loop {
@@ -116,7 +117,7 @@ async fn leader(members: &[Member]) -> Result<usize> {
     }
 }
 
-/// How long until the next write is acknowledged that was sent after now.
+/// Waits until a write sent after this call is acknowledged, and returns how long that took.
 pub(crate) async fn writes_again(load: &RoundLoad) -> Result<Duration> {
     let started = Instant::now();
     let epoch = load.next_epoch();

@@ -53,7 +53,7 @@ pub(crate) enum ListIsolation {
     StaleReads,
 }
 
-/// The running clients. They end soon after [`RoundLoad::stop`].
+/// The running list-append clients, which finish soon after [`RoundLoad::stop`].
 pub(crate) struct ListClients {
     workload: Arc<ListWorkload>,
     tasks: Vec<JoinHandle<Vec<ListTransaction>>>,
@@ -116,7 +116,7 @@ impl ListClients {
         let steps = history.iter().flat_map(|transaction| &transaction.steps);
         let keys: BTreeSet<String> = steps.map(|step| step.key().to_owned()).collect();
         let prefix = workload.load.prefix();
-        // `0` is the character after `/`.
+        // `0` is the character after `/`, so this range covers all keys under `lists/`.
         let all = RangeRequest {
             key: format!("{prefix}lists/").into(),
             range_end: format!("{prefix}lists0").into(),
@@ -145,7 +145,8 @@ impl ListWorkload {
         client: usize,
         mut kv: KvClient<ClientLine>,
     ) -> Vec<ListTransaction> {
-        // The clients of single keys use the streams from 0 upwards.
+        // Count the random streams down from 255, because the single-key clients use the streams
+        // from 0 upwards.
         let mut random = self.load.random(usize::from(u8::MAX) - client);
         let mut history = Vec::new();
         while !self.load.is_stopped() {

@@ -1,14 +1,15 @@
-//! Crash rounds: three real members under load, one fault a round, then every checker.
+//! Crash rounds: three real members under load, with one fault per round followed by all checkers.
 //!
-//! A round: load on fresh keys, a fault, its end, more load; then quiet, and the members must
-//! agree: each acknowledged write is there, each watcher saw the store's order without gap, repeat
-//! or swap, HashKV and the state digest are equal on all members, each key's history is
-//! linearizable, and transactions over several keys are strictly serializable.
+//! A round starts a load on fresh keys, injects and heals a fault, and continues the load. Then the
+//! load stops and the members must agree: every acknowledged write is present, every watcher saw
+//! the store's order without gaps, duplicates or reordering, HashKV and the state digest are equal
+//! on all members, each key's history is linearizable, and multi-key transactions are strictly
+//! serializable.
 //!
-//! Invariants: a fault happens between acknowledged writes (the load's counter is waited for, no
-//! pause); a round whose fault could not be installed is a failure.
+//! Invariants: a fault is injected between acknowledged writes (the round waits for the load's
+//! counter, not for a fixed time); a round whose fault could not be injected is a failure.
 //!
-//! Must not know: how a checker decides.
+//! Must not know: how the checkers work.
 
 pub(crate) mod client;
 mod fault;
@@ -31,37 +32,38 @@ use client::RoundLoad;
 use lists::{ListClients, ListIsolation};
 use watcher::RoundsWatcher;
 
-/// Clients that load the cluster, spread over its members.
+/// The number of load clients, spread over the cluster's members.
 const CLIENTS: usize = 9;
 
-/// Acknowledged writes before the fault, and again after it is over.
+/// The number of acknowledged writes to wait for before a fault, and again after it is healed.
 const WRITES_AROUND_FAULT: u64 = 150;
 
-/// How long the cluster may take to accept writes again, and to agree.
+/// How long the cluster may take to accept writes again, and for its members to converge.
 pub(crate) const RECOVERY_DEADLINE: Duration = Duration::from_secs(60);
 
-/// What the rounds did.
+/// The totals of a run of rounds or drills.
 #[derive(Debug, Default)]
 pub struct Summary {
-    /// Rounds without a finding.
+    /// The number of rounds without findings.
     pub passed: u64,
-    /// Rounds with findings.
+    /// The number of rounds with findings.
     pub failed: u64,
-    /// Operations that were answered.
+    /// The number of operations that received a response.
     pub answered: u64,
-    /// Operations whose outcome stayed unknown.
+    /// The number of operations with an unknown outcome.
     pub unknown: u64,
-    /// Transactions over several keys that were checked.
+    /// The number of multi-key transactions that were checked.
     pub transactions: u64,
-    /// Events compared on watches.
+    /// The number of watch events that were checked.
     pub events: u64,
     /// The longest time without an acknowledged write after a fault, in milliseconds.
     pub longest_gap_ms: u128,
 }
 
-/// Runs `rounds` rounds on one cluster in `folder`, with faults drawn from `seed`.
+/// Runs `rounds` rounds on one cluster in `folder`, with faults chosen randomly from `seed`.
 pub async fn run(programs: &Programs, folder: &Path, seed: u64, rounds: u64) -> Result<Summary> {
-    // Short timers: a round waits for an election, and thirty rounds must fit into minutes.
+    // Use short timers, because each round waits for an election and thirty rounds must finish
+    // within minutes.
     let timers = ["--heartbeat-interval=100", "--election-timeout=1000"];
     let mut members = process::cluster(programs, ServerKind::Engram, folder, 3, &timers)?;
     for member in &mut members {
@@ -126,7 +128,7 @@ async fn one_round(
     Ok(findings)
 }
 
-/// Waits until the load has this many acknowledged writes.
+/// Waits until the load has `count` acknowledged writes.
 pub(crate) async fn acknowledged(load: &RoundLoad, count: u64, when: &str) -> Result<()> {
     let deadline = Instant::now() + RECOVERY_DEADLINE;
     while load.acknowledged() < count {

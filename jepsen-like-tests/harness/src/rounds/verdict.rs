@@ -1,6 +1,7 @@
-//! The end of a round: quiet, agreement of the members, and the checkers.
+//! The checks at the end of a round: waits for the members to converge, compares them, and runs the
+//! history checkers.
 //!
-//! Must not know: which fault was on.
+//! Must not know: which fault was injected.
 
 use std::collections::BTreeMap;
 use std::time::Instant;
@@ -18,10 +19,11 @@ use checkers::history::{ClientAction, Operation};
 use checkers::linear::{self, HistoryRefusal};
 use checkers::{revision, watch};
 
-/// Operations of a key that are shown when it has no order.
+/// The number of a key's operations to print when its history is not linearizable.
 const OPERATIONS_SHOWN: usize = 8;
 
-/// Writes through each member and waits until all are at the last of these revisions; returns it.
+/// Writes through each member, waits until all members have reached the last of those revisions,
+/// and returns that revision.
 pub(crate) async fn agreed_revision(urls: &[String]) -> Result<i64> {
     let mut last = 0;
     for url in urls {
@@ -34,7 +36,7 @@ pub(crate) async fn agreed_revision(urls: &[String]) -> Result<i64> {
     Ok(last)
 }
 
-/// HashKV of each member at the revision, once each member has it.
+/// Returns each member's HashKV at `revision`, waiting until the member has reached it.
 async fn hashes(urls: &[String], revision: i64) -> Result<Vec<u32>> {
     let mut hashes = Vec::new();
     for url in urls {
@@ -51,7 +53,8 @@ async fn hashes(urls: &[String], revision: i64) -> Result<Vec<u32>> {
     Ok(hashes)
 }
 
-/// Every finding of a round, in words; empty is a pass.
+/// Runs all checks of a round and returns the findings as text. An empty list means that the round
+/// passed.
 pub(crate) async fn judge(
     kind: ServerKind,
     urls: &[String],
@@ -92,8 +95,9 @@ pub(crate) async fn judge(
     Ok(findings)
 }
 
-/// Leaves out writes without an answer that changed nothing: it keeps the search small and decides
-/// nothing, since a write without an answer need not have happened.
+/// Drops the writes with an unknown outcome that left no trace in the store. This keeps the
+/// linearizability search small without affecting the result, because such a write need not have
+/// happened.
 fn leave_out_what_did_not_happen(
     order: &revision::Order,
     key: &str,
@@ -129,7 +133,7 @@ pub(crate) fn split_by_key(
     by_key
 }
 
-/// The keys whose histories no order explains.
+/// Returns a finding for each key whose history is not linearizable.
 pub(crate) fn unlinearizable(order: &revision::Order, operations: Vec<Operation>) -> Vec<Finding> {
     let finding = |text, shown_by| Finding { promise: Promise::OneOrder, text, shown_by };
     split_by_key(order, operations)
@@ -152,7 +156,7 @@ pub(crate) fn unlinearizable(order: &revision::Order, operations: Vec<Operation>
         .collect()
 }
 
-/// An operation after those that were sent before it.
+/// Formats the operation `last` and the few operations that were sent before it.
 fn shown_until(operations: &[Operation], last: &str) -> Vec<String> {
     let mut shown: Vec<String> = operations.iter().map(ToString::to_string).collect();
     let at = shown.iter().position(|operation| operation == last).map_or(shown.len(), |at| at + 1);

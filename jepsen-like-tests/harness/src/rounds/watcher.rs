@@ -1,6 +1,7 @@
-//! A watcher of every key on one member, resumed at the next revision whenever its stream ends.
+//! A watcher of all keys on one member, which resumes at the next revision whenever its stream
+//! ends.
 //!
-//! Must not know: what it should have seen.
+//! Must not know: which events are expected.
 
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
@@ -24,19 +25,20 @@ pub(crate) struct RoundsWatcher {
 }
 
 impl RoundsWatcher {
-    /// Watches every key from the revision on.
+    /// Starts watching all keys from `start_revision`.
     pub(crate) fn start(url: String, start_revision: i64) -> Self {
         let changes = Arc::new(Mutex::new(Vec::new()));
         let task = tokio::spawn(follow(url, start_revision, Arc::clone(&changes)));
         Self { changes, task }
     }
 
-    /// Ends without asking for more: its member is gone.
+    /// Stops the watcher without waiting for more events, because its member is gone.
     pub(crate) fn abandon(self) {
         self.task.abort();
     }
 
-    /// Waits until the revision was delivered, then ends and gives what was seen.
+    /// Waits until `revision` has been delivered, then stops the watcher and returns the changes it
+    /// received.
     pub(crate) async fn finish(
         self,
         revision: i64,
@@ -65,7 +67,8 @@ fn last_revision(changes: &Mutex<Vec<StoreChange>>) -> i64 {
 async fn follow(url: String, start_revision: i64, changes: Arc<Mutex<Vec<StoreChange>>>) {
     loop {
         let next = last_revision(&changes).max(start_revision - 1) + 1;
-        // Whatever ended the stream, the next one starts after the last revision seen.
+        // Ignore the reason why the stream ended. The next stream starts after the last revision
+        // received.
         let _ = one_stream(&url, next, &changes).await;
         crate::pause::pause(POLL).await;
     }

@@ -1,5 +1,5 @@
-//! The history that goes from file to file: puts, rewrites, transactions, deletions, leases,
-//! compactions, values longer than a page.
+//! Generates the test data that is moved between servers: puts, overwrites, transactions,
+//! deletions, leases, compactions, and values larger than a database page.
 
 use anyhow::{Context as _, Result};
 use proto::etcdserverpb as pb;
@@ -15,10 +15,10 @@ use super::SnapshotsPlan;
 use super::tools::Tools;
 use crate::process::dial;
 
-/// Changes made while a live copy runs.
+/// The number of changes made while a live copy runs.
 const LATER_CHANGES: u64 = 200;
 
-/// Makes a history on a fresh server.
+/// Writes a random history to a fresh server.
 pub(super) async fn make(url: &str, plan: SnapshotsPlan) -> Result<()> {
     let channel = dial(url).await?;
     let mut kv = KvClient::new(channel.clone());
@@ -60,7 +60,7 @@ pub(super) async fn make(url: &str, plan: SnapshotsPlan) -> Result<()> {
     Ok(())
 }
 
-/// Goes on changing; with `compacting`, the history is compacted in between.
+/// Writes more random changes. If `compacting` is set, also compacts halfway through.
 pub(super) async fn go_on(channel: Channel, seed: u64, compacting: bool) -> Result<()> {
     let mut kv = KvClient::new(channel);
     let mut dice = ChaCha8Rng::seed_from_u64(seed ^ 0x9e37);
@@ -87,14 +87,14 @@ fn delete(key: &str) -> pb::DeleteRangeRequest {
     pb::DeleteRangeRequest { key: key.to_owned().into(), ..Default::default() }
 }
 
-/// What a server holds, as etcdctl prints it.
+/// The keys and leases of a server, as etcdctl prints them.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) struct ServerContents {
     keys: Value,
     leases: Vec<String>,
 }
 
-/// Asks a server for all keys and leases.
+/// Fetches all keys and leases from a server.
 pub(super) fn holds(tools: &Tools, url: &str) -> Result<ServerContents> {
     let all = tools.etcdctl(url, &["get", "", "--prefix", "-w", "json"])?;
     let keys = serde_json::from_str::<Value>(&all)?["kvs"].take();
@@ -104,7 +104,7 @@ pub(super) fn holds(tools: &Tools, url: &str) -> Result<ServerContents> {
     Ok(ServerContents { keys, leases })
 }
 
-/// Users and roles, which stay switched off.
+/// Creates test users and roles without enabling authentication.
 pub(super) fn make_users(tools: &Tools, url: &str) -> Result<()> {
     tools.etcdctl(url, &["user", "add", "root:secret"])?;
     tools.etcdctl(url, &["user", "add", "ann:secret"])?;
@@ -113,7 +113,7 @@ pub(super) fn make_users(tools: &Tools, url: &str) -> Result<()> {
     tools.etcdctl(url, &["user", "grant-role", "ann", "reader"]).map(drop)
 }
 
-/// Users and roles, as etcdctl prints them.
+/// Returns the users and roles as etcdctl prints them.
 pub(super) fn users(tools: &Tools, url: &str) -> Result<Vec<String>> {
     let asked = [
         &["user", "list"][..],
@@ -124,7 +124,8 @@ pub(super) fn users(tools: &Tools, url: &str) -> Result<Vec<String>> {
     asked.iter().map(|words| tools.etcdctl(url, words)).collect()
 }
 
-/// The permissions on a server with authentication, as etcdctl prints them: users, roles, refusals.
+/// Returns etcdctl's output for a set of permission checks on a server with authentication enabled:
+/// users, roles, and rejected requests.
 pub(super) fn rights(tools: &Tools, url: &str) -> Result<Vec<String>> {
     let root = |words: &[&str]| tools.etcdctl_as(url, "root:secret", words);
     let refused = |user: Option<&str>, words: &[&str]| -> Result<String> {
@@ -133,7 +134,8 @@ pub(super) fn rights(tools: &Tools, url: &str) -> Result<Vec<String>> {
             None => tools.etcdctl(url, words),
         };
         let error = answer.err().context("it was let in")?.to_string();
-        // The last line is etcdctl's verdict; those before name this run's ports.
+        // Keep only the last line, which is etcdctl's error. The earlier lines contain this run's
+        // ports.
         Ok(error.lines().last().unwrap_or_default().to_owned())
     };
     Ok(vec![

@@ -1,10 +1,10 @@
-//! A real etcd under load, killed with SIGKILL: what Engram makes of its data directory is what
-//! etcd itself makes of a copy when it starts again.
+//! Kills etcd with SIGKILL under load, and checks that Engram imports the same state from its data
+//! directory that etcd recovers from a copy.
 //!
-//! Invariant: etcd writes its database out so rarely here that most of what was answered is in its
-//! log alone.
+//! Invariant: etcd is configured to commit its database so rarely that most acknowledged writes are
+//! only in its WAL.
 //!
-//! Must not know: records of a log.
+//! Must not know: the format of WAL records.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -17,16 +17,16 @@ use super::tools::{Tools, on, on_guarded, on_with};
 use super::{Hash, SnapshotsOutcome, SnapshotsPlan, equal, single};
 use crate::process::{Member, Programs, ServerKind, cluster};
 
-/// etcd's flags that keep its database behind its log.
+/// The etcd flags that make its database lag behind its WAL.
 const LAGGING: [&str; 2] = ["--backend-batch-interval=1h", "--backend-batch-limit=1000000"];
-/// Writes that are answered before the server is killed.
+/// The number of acknowledged writes to wait for before the server is killed.
 const WRITES: u64 = 400;
-/// And so many more that its database does not have.
+/// The number of additional writes that reach only the WAL and not the database.
 const WRITES_BEHIND: u64 = 100;
 
 const ROOT: &str = "root:secret";
 
-/// Runs every check.
+/// Runs all checks that import the data directory of a killed etcd.
 pub(super) async fn killed(
     tools: &Tools,
     programs: &Programs,
@@ -40,7 +40,8 @@ pub(super) async fn killed(
     bad_logs(tools, &folder, &alone, &third, outcome)
 }
 
-/// A cluster of one, with authentication; its data directory.
+/// Checks the import from a killed single-member etcd with authentication, and returns its data
+/// directory.
 async fn alone(
     tools: &Tools,
     programs: &Programs,
@@ -90,7 +91,8 @@ async fn alone(
     Ok(data)
 }
 
-/// One member's directory of three.
+/// Checks the import from one member of a killed three-member etcd cluster, and returns that
+/// member's data directory.
 async fn of_three(
     tools: &Tools,
     programs: &Programs,
@@ -131,7 +133,8 @@ async fn of_three(
     Ok(data)
 }
 
-/// Logs that are not what a crash leaves: refused, and nothing is written.
+/// Checks that WALs with damage that a crash cannot cause are rejected without writing anything,
+/// and that a torn tail is accepted.
 fn bad_logs(
     tools: &Tools,
     folder: &Path,
@@ -187,7 +190,7 @@ fn write_log(folder: &Path, files: &[(String, Vec<u8>)]) -> Result<String> {
     Ok(folder.display().to_string())
 }
 
-/// What a guarded server holds: keys, leases, and what it lets whom do.
+/// Returns the keys, leases and effective permissions of a server with authentication enabled.
 fn known(tools: &Tools, url: &str) -> Result<Vec<String>> {
     let mut known = rights(tools, url)?;
     let all = tools.etcdctl_as(url, ROOT, &["get", "", "--prefix", "-w", "json"])?;
@@ -199,7 +202,7 @@ fn known(tools: &Tools, url: &str) -> Result<Vec<String>> {
     Ok(known)
 }
 
-/// Copies a folder; what etcd only made ahead is left out.
+/// Copies a directory recursively, skipping etcd's preallocated `.tmp` files.
 fn copy_folder(from: &Path, to: &Path) -> Result<()> {
     fs::create_dir_all(to)?;
     for entry in fs::read_dir(from)? {

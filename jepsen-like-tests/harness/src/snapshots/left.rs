@@ -1,4 +1,5 @@
-//! A member that came and left: etcd keeps its id for ever, and so does our file.
+//! Checks that the ID of a removed member is kept in Engram's snapshot files, as etcd keeps it
+//! permanently.
 
 use std::path::Path;
 
@@ -8,7 +9,7 @@ use super::tools::{Tools, on};
 use super::{SnapshotsOutcome, single};
 use crate::process::{Programs, ServerKind};
 
-/// Adds a learner, removes it, and looks for its id in what is saved.
+/// Adds a learner, removes it, and checks that saved snapshots list its ID as removed.
 pub(super) async fn left(
     tools: &Tools,
     programs: &Programs,

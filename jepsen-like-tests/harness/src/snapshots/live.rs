@@ -1,5 +1,5 @@
-//! Live copies of a running etcd: `engram ctl migrate` while the source is written to, compacted,
-//! and while the copy itself stands still.
+//! Tests live copies of a running etcd with `engram ctl migrate`: while the source is written to,
+//! while it is compacted, and while the copy process is paused.
 
 use std::path::Path;
 use std::time::Duration;
@@ -17,16 +17,16 @@ use super::{SnapshotsOutcome, SnapshotsPlan, single};
 use crate::pause::until;
 use crate::process::{Programs, ServerKind, dial};
 
-/// Changes while the copy stands still: more than etcd keeps for a watcher that does not read (1024
-/// answers), and than the connection holds (by their size).
+/// The number of changes made while the copy is paused. It exceeds both etcd's buffer for a watcher
+/// that does not read (1024 responses) and, by size, the connection's buffers.
 const UNREAD_CHANGES: usize = 3000;
 const UNREAD_VALUE_BYTES: usize = 4000;
-/// Changes sent at a time.
+/// The number of changes sent concurrently.
 const ABREAST: usize = 64;
-/// How long the copy may take to come so far.
+/// The timeout for the copy to print an expected line.
 const PATIENCE: Duration = Duration::from_secs(30);
 
-/// A live copy: an etcd that goes on while it is copied, compacted in between.
+/// Checks a live copy of an etcd that is written to and compacted during the copy.
 pub(super) async fn followed(
     tools: &Tools,
     programs: &Programs,
@@ -51,7 +51,8 @@ pub(super) async fn followed(
     let mut engram = on(programs, ServerKind::Engram, &into).await?;
     let imported = tools.endpoint_hash(&url)?.1;
     history::go_on(dial(&url).await?, plan.seed + 1, false).await?;
-    // What the import brought is compacted in the source alone; the copy does it too.
+    // Compact the imported revisions only in the source. The copy must repeat the compaction in the
+    // target.
     tools.etcdctl(&url, &["compaction", &imported.to_string()])?;
     let exact = tools.migrate(&url, engram.client_url(), &[]);
     let proved = exact.and_then(|said| {
@@ -64,7 +65,8 @@ pub(super) async fn followed(
     Ok(())
 }
 
-/// A copy that stands still until the source has compacted what it did not read.
+/// Checks a live copy that is paused until the source has compacted revisions that the copy has not
+/// read.
 pub(super) async fn stalled(
     programs: &Programs,
     folder: &Path,
@@ -95,14 +97,15 @@ pub(super) async fn stalled(
     Ok(())
 }
 
-/// Waits until a line with these words was printed.
+/// Waits until the copy process prints a line that contains the given text.
 async fn said(copy: &mut Process, log: &Path, words: &str) -> Result<()> {
     let what = format!("the copy says {words:?}");
     until(&what, PATIENCE, async || {
         let text = std::fs::read_to_string(log).unwrap_or_default();
         match text.lines().any(|line| line.contains(words)) {
             true => Ok(Ok(())),
-            // It may have said so and ended between the two looks.
+            // The process may have printed the line and exited between reading the log and this
+            // check.
             false if copy.ended().is_some() => Ok(Err(text)),
             false => Err(text),
         }
@@ -111,7 +114,8 @@ async fn said(copy: &mut Process, log: &Path, words: &str) -> Result<()> {
     .map_err(anyhow::Error::msg)
 }
 
-/// Writes keys that are never read, deletes some of the first keys, and compacts it all.
+/// Writes keys that the paused copy does not read, deletes some of the original keys, and compacts
+/// the whole history.
 async fn unread(channel: Channel) -> Result<()> {
     let mut kv = KvClient::new(channel);
     for begin in (0..UNREAD_CHANGES).step_by(ABREAST) {

@@ -1,7 +1,7 @@
-//! Writes that go on until the server is killed: puts, transactions, deletions, leases and their
-//! ends, compactions.
+//! A write load that runs until the server is killed: puts, transactions, deletions, lease grants
+//! and revocations, and compactions.
 //!
-//! Invariant: what was answered is counted only after the answer.
+//! Invariant: a write is counted only after it is acknowledged.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU64, Ordering};
@@ -21,25 +21,25 @@ use tonic::transport::Channel;
 
 use crate::process::{POLL, dial};
 
-/// How long so many writes may take.
+/// The timeout for reaching a given number of acknowledged writes.
 const DEADLINE: Duration = Duration::from_secs(60);
 
-/// Writers of one server.
+/// The concurrent writers that load one server.
 pub(super) struct WriteLoad {
     writers: Vec<JoinHandle<()>>,
     seen: Arc<AcknowledgedWrites>,
 }
 
-/// What was answered.
+/// The count and the highest revision of the acknowledged writes.
 #[derive(Default)]
 struct AcknowledgedWrites {
     writes: AtomicU64,
     revision: AtomicI64,
-    /// No compaction is asked for any more.
+    /// Whether the writers have stopped requesting compactions.
     keeps_all: AtomicBool,
 }
 
-/// A token of a user.
+/// Authenticates as a user and returns the token.
 pub(super) async fn token(url: &str, name: &str, password: &str) -> Result<String> {
     let request = pb::AuthenticateRequest { name: name.to_owned(), password: password.to_owned() };
     let answer = AuthClient::new(dial(url).await?).authenticate(request).await?;
@@ -47,7 +47,7 @@ pub(super) async fn token(url: &str, name: &str, password: &str) -> Result<Strin
 }
 
 impl WriteLoad {
-    /// Begins to write, with a token where the server wants one.
+    /// Starts the writers. `token` is required if the server has authentication enabled.
     pub(super) async fn begin(url: &str, token: Option<&str>, seed: u64) -> Result<Self> {
         let seen = Arc::new(AcknowledgedWrites::default());
         let channel = dial(url).await?;
@@ -65,7 +65,7 @@ impl WriteLoad {
         Ok(Self { writers: (0..4).map(writer).collect(), seen })
     }
 
-    /// Waits until so many writes were answered.
+    /// Waits until `writes` writes have been acknowledged.
     pub(super) async fn reach(&self, writes: u64) -> Result<()> {
         let deadline = Instant::now() + DEADLINE;
         while self.seen.writes.load(Ordering::Acquire) < writes {
@@ -76,14 +76,15 @@ impl WriteLoad {
         Ok(())
     }
 
-    /// Compacts no more, since etcd writes its database out then, and waits for so many writes that
-    /// are in its log alone.
+    /// Stops compacting, because a compaction makes etcd commit its database, and then waits for
+    /// `writes` more writes that are only in its WAL.
     pub(super) async fn leave_behind(&self, writes: u64) -> Result<()> {
         self.seen.keeps_all.store(true, Ordering::Release);
         self.reach(self.seen.writes.load(Ordering::Acquire) + writes).await
     }
 
-    /// Waits for the writers, whose server is gone; returns the newest acknowledged revision.
+    /// Waits for the writers to finish after their server was killed, and returns the highest
+    /// acknowledged revision.
     pub(super) async fn end(self) -> Result<i64> {
         for writer in self.writers {
             writer.await.context("a writer broke")?;
@@ -120,7 +121,7 @@ impl LoadWriter {
         request
     }
 
-    /// One write. `None`: the server is gone.
+    /// Performs one random write and returns its revision, or `None` if the server is gone.
     async fn step(&mut self, count: i64) -> Option<i64> {
         let key = format!("key/{}", self.dice.random_range(0..50));
         let header = match self.dice.random_range(0..20_u8) {
@@ -176,7 +177,8 @@ impl LoadWriter {
         }
     }
 
-    /// A lease with a key; every second one ends again, with its key.
+    /// Grants a lease and attaches a key to it. Every second lease is then revoked, which deletes
+    /// its key.
     async fn lease(&mut self, key: &str, count: i64) -> Option<i64> {
         let id = 1_000_000 * (1 + self.number.cast_signed()) + count;
         let grant = self.ask(pb::LeaseGrantRequest { id, ttl: 3600 });
@@ -192,7 +194,8 @@ impl LoadWriter {
         Some(header?.revision)
     }
 
-    /// A compaction a little below; one that another writer's was above is refused, and counts.
+    /// Compacts slightly below the current revision. If another writer has already compacted
+    /// further, the rejection still counts as a write.
     async fn compact(&mut self) -> Option<i64> {
         let revision = self.seen.revision.load(Ordering::Acquire) - 40;
         let request = self.ask(pb::CompactionRequest { revision, physical: false });

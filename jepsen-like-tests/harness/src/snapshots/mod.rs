@@ -1,9 +1,10 @@
-//! Files in and out, on real binaries: what Engram saves is restored by the real etcdutl and served
-//! by the real etcd, what etcd saves is imported by Engram, and the hashes are equal.
+//! Tests snapshot export and import with real binaries: etcdutl restores and etcd serves what
+//! Engram saves, Engram imports what etcd saves, and the hashes are equal.
 //!
-//! Invariant: a history is made once, on one side; everything else is read from files or asked.
+//! Invariant: a history is generated once, on one server; everything else is read from files or
+//! queried.
 //!
-//! Must not know: pages and rows of a file.
+//! Must not know: the internal format of a snapshot file.
 
 mod history;
 mod killed;
@@ -23,18 +24,19 @@ use crate::process::{Member, Programs, ServerKind, cluster};
 /// The settings of a run.
 #[derive(Debug, Clone, Copy)]
 pub struct SnapshotsPlan {
-    /// Keys of the history beside its odd ones; their values come to half a kilobyte each.
+    /// The number of regular keys in the history, in addition to a few special keys. Their values
+    /// average half a kilobyte.
     pub keys: u64,
-    /// What keys, values and the order of changes are drawn from.
+    /// The seed for the keys, the values and the order of changes.
     pub seed: u64,
 }
 
-/// What happened.
+/// The result of the snapshots suite.
 #[derive(Debug, Default)]
 pub struct SnapshotsOutcome {
-    /// Checks that held.
+    /// The number of checks that passed.
     pub passed: u64,
-    /// What did not, in words.
+    /// The descriptions of the checks that failed.
     pub failed: Vec<String>,
 }
 
@@ -47,9 +49,9 @@ impl SnapshotsOutcome {
     }
 }
 
-/// Runs every check.
+/// Runs all checks of the snapshots suite.
 ///
-/// *Errors*: a server or a file could not be made at all.
+/// *Errors*: a server could not be started or a file could not be created.
 pub async fn run(
     programs: &Programs,
     folder: &Path,
@@ -70,17 +72,17 @@ pub async fn run(
     Ok(outcome)
 }
 
-/// A saved snapshot, and what the server said that it is of.
+/// A saved snapshot file, with the hash and contents that the server reported for it.
 struct SavedSnapshot {
     file: String,
     hash: Hash,
     held: history::ServerContents,
 }
 
-/// `HashKV`: hash, revision, compacted revision.
+/// A `HashKV` result: the hash, the revision and the compacted revision.
 type Hash = (u32, i64, i64);
 
-/// Engram's snapshot through etcd's tools into etcd.
+/// Saves a snapshot from Engram, and checks that etcd's tools restore it and that etcd serves it.
 async fn out(
     tools: &Tools,
     programs: &Programs,
@@ -111,7 +113,8 @@ async fn out(
     Ok(SavedSnapshot { file, hash, held })
 }
 
-/// etcd's files into Engram: a snapshot, a data directory, one in use, one that was killed.
+/// Checks imports from etcd into Engram: a snapshot, a data directory, a directory in use, and the
+/// directory of a killed etcd.
 async fn back(
     tools: &Tools,
     programs: &Programs,
@@ -166,7 +169,8 @@ async fn back(
     Ok(())
 }
 
-/// Authentication switched on: it goes from etcd into Engram and back, switched on.
+/// Checks that enabled authentication and its permissions survive a move from etcd to Engram and
+/// back.
 async fn guarded(
     tools: &Tools,
     programs: &Programs,
@@ -196,7 +200,7 @@ async fn guarded(
     Ok(())
 }
 
-/// One file, three members: they found a cluster that holds the history.
+/// Checks that three members restored from one snapshot file form a cluster with the full history.
 async fn three(
     tools: &Tools,
     programs: &Programs,
@@ -226,7 +230,7 @@ async fn three(
     Ok(())
 }
 
-/// A raised revision: both tools make the same of it.
+/// Checks that etcdutl and Engram produce the same result when restoring with `--bump-revision`.
 async fn raised(
     tools: &Tools,
     programs: &Programs,
@@ -244,7 +248,7 @@ async fn raised(
     Ok(())
 }
 
-/// Files that are no snapshots.
+/// Checks that truncated and corrupted snapshot files are rejected.
 fn refused(tools: &Tools, saved: &SavedSnapshot, outcome: &mut SnapshotsOutcome) -> Result<()> {
     let whole = std::fs::read(&saved.file)?;
     let mut altered = 0;
@@ -261,7 +265,7 @@ fn refused(tools: &Tools, saved: &SavedSnapshot, outcome: &mut SnapshotsOutcome)
     Ok(())
 }
 
-/// One fresh member, ready.
+/// Starts a fresh single-member cluster and waits until it is ready.
 async fn single(
     programs: &Programs,
     kind: ServerKind,

@@ -1,4 +1,4 @@
-//! The command lines of etcd's tools and of ours, and what they print.
+//! Runs etcd's and Engram's command-line tools and parses their output.
 
 use std::path::{Path, PathBuf};
 use std::process::{Command, Output};
@@ -10,10 +10,10 @@ use serde_json::Value;
 use super::Hash;
 use crate::process::{Member, Programs, ServerKind, free_ports};
 
-/// How long a server may take until it answers a user.
+/// The timeout for a server to start serving authenticated requests.
 const READY_DEADLINE: Duration = Duration::from_secs(60);
 
-/// The programs, and the folder their files go to.
+/// The tools to run, and the folder for their files.
 pub(super) struct Tools {
     programs: Programs,
     folder: PathBuf,
@@ -41,7 +41,7 @@ impl Tools {
         said(&self.programs.peer("etcdctl"), &words)
     }
 
-    /// As a user, given as name:password.
+    /// Runs etcdctl as a user, given as `name:password`.
     pub(super) fn etcdctl_as(&self, url: &str, user: &str, words: &[&str]) -> Result<String> {
         let user = format!("--user={user}");
         self.etcdctl(url, &[words, &[user.as_str()]].concat())
@@ -62,7 +62,7 @@ impl Tools {
         said(&self.programs.engram, &[&["util"], words].concat())
     }
 
-    /// A tool of ours that must refuse, with these words.
+    /// Runs `engram util` and checks that it fails cleanly with the given message.
     fn util_refused(&self, words: &[&str], with: &str) -> Result<()> {
         let output = output(&self.programs.engram, &[&["util"], words].concat())?;
         let error = String::from_utf8_lossy(&output.stderr).into_owned();
@@ -89,7 +89,7 @@ impl Tools {
         Ok(serde_json::from_str(&self.etcdutl(&["snapshot", "status", file, "-w", "json"])?)?)
     }
 
-    /// Both tools print the same of a file, in every format.
+    /// Checks that etcdutl and `engram util` print the same snapshot status, in every format.
     pub(super) fn statuses_agree(&self, file: &str) -> Result<()> {
         for format in ["simple", "fields", "table"] {
             let words = ["snapshot", "status", file, "-w", format];
@@ -103,14 +103,15 @@ impl Tools {
         Ok(())
     }
 
-    /// Compat: etcdutl opens the file for writing, so it gets a copy.
+    /// Returns the hash that etcdutl computes for a file. Compat: etcdutl opens the file for
+    /// writing, so it gets a copy.
     pub(super) fn etcdutl_hash(&self, file: &str) -> Result<Hash> {
         let copy = self.path("hashed.db");
         std::fs::copy(file, &copy)?;
         util_hash(&self.etcdutl(&["hashkv", &copy, "-w", "json"])?)
     }
 
-    /// Of a file or of a member's directory.
+    /// Returns the hash that `engram util` computes for a file or a member's data directory.
     pub(super) fn engram_hash(&self, from: &str) -> Result<Hash> {
         util_hash(&self.util(&["hashkv", from, "-w", "json"])?)
     }
@@ -131,7 +132,7 @@ impl Tools {
         Ok(self.import_said(from, name)?.0)
     }
 
-    /// The directory that was made, and what the tool said.
+    /// Imports a file, and returns the new data directory and the tool's output.
     pub(super) fn import_said(&self, from: &str, name: &str) -> Result<(String, String)> {
         self.import_flags(from, name, &[])
     }
@@ -147,7 +148,7 @@ impl Tools {
         Ok((data, said))
     }
 
-    /// As one of several members that are made of the same file.
+    /// Imports a file as one of several members that are all created from that file.
     pub(super) fn import_as(&self, from: &str, member: &Founder, cluster: &str) -> Result<String> {
         let data = self.path(&member.name);
         let flags = ["import", from, "--data-dir", &data, "--name", &member.name];
@@ -156,7 +157,7 @@ impl Tools {
         Ok(data)
     }
 
-    /// An import that must be refused, and leaves nothing.
+    /// Checks that an import is rejected and leaves no directory behind.
     pub(super) fn import_refused(&self, from: &str, flags: &[&str], with: &str) -> Result<()> {
         let data = self.path("refused");
         self.util_refused(&[&["import", from, "--data-dir", &data], flags].concat(), with)?;
@@ -168,7 +169,8 @@ impl Tools {
         self.util(&["verify", "--data-dir", data]).map(drop)
     }
 
-    /// Every verb that looks into a directory, on one that a member uses.
+    /// Checks that every subcommand that reads a data directory rejects a directory in use by a
+    /// member.
     pub(super) fn refused_in_use(&self, data: &str) -> Result<()> {
         let verbs: [&[&str]; 5] =
             [&["status"], &["verify"], &["dump", "log"], &["dump", "state"], &["defrag"]];
@@ -179,20 +181,21 @@ impl Tools {
         self.util_refused(&["hashkv", data], "in use").context("hashkv")
     }
 
-    /// A file that must not be restored, and leaves nothing.
+    /// Checks that restoring a file is rejected and leaves no directory behind.
     pub(super) fn restore_refused(&self, file: &str) -> Result<()> {
         let data = self.path("nothing");
         let words = ["snapshot", "restore", file, "--data-dir", &data];
         self.util_refused(&words, file)?;
         self.util_refused(&[&words[..], &["--skip-hash-check"]].concat(), "").or_else(|error| {
-            // Without the checksum an altered value may pass; a directory was made then.
+            // Without the checksum, an altered value may go undetected. The restore has then
+            // created a directory.
             std::fs::remove_dir_all(&data).map_err(|_| error)
         })?;
         ensure!(!Path::new(&data).exists(), "a directory was left behind");
         Ok(())
     }
 
-    /// Copies a running etcd; what was printed.
+    /// Migrates the data of a running etcd, and returns the tool's output.
     pub(super) fn migrate(&self, from: &str, to: &str, flags: &[&str]) -> Result<String> {
         let endpoints = format!("--endpoints={to}");
         let words = ["ctl", "migrate", "--from", from, &endpoints];
@@ -204,7 +207,7 @@ fn util_hash(json: &str) -> Result<Hash> {
     hash(&serde_json::from_str(json)?, ["hash", "hashRevision", "compactRevision"])
 }
 
-/// A hash in a JSON answer; zero fields may be left out.
+/// Parses a hash from a JSON response, in which zero fields may be omitted.
 fn hash(answer: &Value, names: [&str; 3]) -> Result<Hash> {
     let number = |name: &str| answer.get(name).map_or(Some(0), Value::as_i64);
     let [hash, revision, compacted] = names.map(|name| number(name).context("not a number"));
@@ -218,7 +221,8 @@ fn output(program: &Path, words: &[&str]) -> Result<Output> {
         .with_context(|| format!("{} {words:?}", program.display()))
 }
 
-/// What a program printed. *Errors*: it failed; with what it complained of.
+/// Runs a program and returns its standard output. *Errors*: the program failed; the error includes
+/// its standard error.
 fn said(program: &Path, words: &[&str]) -> Result<String> {
     let output = output(program, words)?;
     if !output.status.success() {
@@ -228,14 +232,14 @@ fn said(program: &Path, words: &[&str]) -> Result<String> {
     Ok(String::from_utf8(output.stdout)?)
 }
 
-/// A member of a cluster to be, and its ports.
+/// The name and URLs of a member of a cluster that is yet to be started.
 pub(super) struct Founder {
     pub(super) name: String,
     client: String,
     pub(super) peer: String,
 }
 
-/// Several members to be, with free ports.
+/// Returns the descriptions of `count` new members, with free ports.
 pub(super) fn founders(count: usize) -> Result<Vec<Founder>> {
     let ports = free_ports(2 * count)?;
     let url = |at: usize| format!("http://127.0.0.1:{}", ports[at]);
@@ -247,12 +251,12 @@ pub(super) fn founders(count: usize) -> Result<Vec<Founder>> {
     Ok((0..count).map(founder).collect())
 }
 
-/// A server on a directory that is there already, ready.
+/// Starts a server on an existing data directory and waits until it is ready.
 pub(super) async fn on(programs: &Programs, kind: ServerKind, data: &str) -> Result<Member> {
     on_with(programs, kind, data, &[]).await
 }
 
-/// As [`on`], with more flags.
+/// Like [`on`], but with extra flags.
 pub(super) async fn on_with(
     programs: &Programs,
     kind: ServerKind,
@@ -267,7 +271,7 @@ pub(super) async fn on_with(
     Ok(member)
 }
 
-/// As [`on`], for a server that requires authentication.
+/// Like [`on`], but for a server that requires authentication.
 pub(super) async fn on_guarded(
     tools: &Tools,
     kind: ServerKind,
@@ -285,7 +289,7 @@ pub(super) async fn on_guarded(
     Ok(member)
 }
 
-/// A server on a directory that is there already, not started.
+/// Returns a server for an existing data directory, without starting it.
 pub(super) fn described(
     programs: &Programs,
     kind: ServerKind,

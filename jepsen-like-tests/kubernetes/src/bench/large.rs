@@ -1,5 +1,5 @@
-//! The rows of a large cluster: a steady flow through a webhook, many watches, a long list, and
-//! many definitions.
+//! The large-cluster benchmarks: steady writes through a webhook, many watches, a long list, and
+//! many CRDs.
 
 use std::path::Path;
 use std::time::{Duration, Instant};
@@ -22,20 +22,20 @@ use crate::process::{Programs, free_ports};
 use crate::sides::{Api, Side, Store, start_store_member};
 use crate::workload::get;
 
-/// Writes a second through the webhook, for how long, and by how many clients.
+/// The rate of writes per second through the webhook, their duration, and the number of clients.
 const FLOW_RATE: usize = 500;
 const FLOW_SECONDS: usize = 4;
 const FLOW_CLIENTS: usize = 50;
 const WATCHES: usize = 10_000;
 const OBJECTS: usize = 150_000;
 const DEFINITIONS: usize = 1_000;
-/// Each API group is defined by a client of its own.
+/// The number of API groups. A separate client creates the CRDs of each group.
 const GROUPS: usize = 10;
-/// *Source*: etcd's `--max-txn-ops`.
+/// The number of puts per transaction. *Source*: etcd's `--max-txn-ops`.
 const PUTS_PER_TXN: usize = 128;
 const PATIENCE: Duration = Duration::from_secs(300);
 
-/// Measures one side, with this part of the sizes above.
+/// Measures one side, with the workload sizes scaled to `percent`.
 pub(super) async fn measure(
     programs: &Programs,
     folder: &Path,
@@ -73,7 +73,7 @@ pub(super) async fn measure(
     Ok(figures)
 }
 
-/// A new side, and the port of its store.
+/// Starts a new side and returns it with the port of its store.
 async fn start(programs: &Programs, folder: &Path, api: Api, store: Store) -> Result<(Side, u16)> {
     std::fs::create_dir_all(folder)?;
     let ports = free_ports(2)?;
@@ -84,8 +84,8 @@ async fn start(programs: &Programs, folder: &Path, api: Api, store: Store) -> Re
     Ok((side, ports[0]))
 }
 
-/// The sorted times from when each write was due to its answer: a server that falls behind is
-/// charged for the writes that it holds up.
+/// Writes at a steady rate and returns the sorted latencies. Each is measured from when the write
+/// was due, so a server that falls behind is charged for the writes that it delays.
 async fn flow(client: &Client) -> Result<Vec<Duration>> {
     let _webhook = guard(client).await?;
     let began = Instant::now();
@@ -105,8 +105,8 @@ async fn flow(client: &Client) -> Result<Vec<Duration>> {
     Ok(waits)
 }
 
-/// Creates one ConfigMap and writes its copies straight into the store: the real server would take
-/// minutes to create them. Both servers answer lists from their caches.
+/// Creates one ConfigMap and writes copies of it directly into the store, because kube-apiserver
+/// would take minutes to create them. Both servers serve lists from their caches.
 async fn store_copies(client: &Client, store_port: u16, objects: usize) -> Result<()> {
     create(client, "many", 0).await?;
     let mut model = get(client, &format!("{MAPS}/many-000000")).await?;
@@ -135,7 +135,7 @@ async fn store_copies(client: &Client, store_port: u16, objects: usize) -> Resul
     Ok(())
 }
 
-/// How many milliseconds a list takes once the cache has all objects.
+/// Returns the duration of a list in milliseconds, measured once the cache has all objects.
 async fn list(client: &Client, objects: usize) -> Result<f64> {
     let last = format!("{MAPS}/many-{:06}?resourceVersion=0", objects - 1);
     let is_cached = async || count(client, &last).await.map_err(|error| error.to_string());
@@ -143,7 +143,7 @@ async fn list(client: &Client, objects: usize) -> Result<f64> {
     list_millis(client, MAPS, objects).await
 }
 
-/// Creates one group's share of the definitions, then waits until each of its kinds can be listed.
+/// Creates one group's share of the CRDs, then waits until each of its kinds can be listed.
 async fn define(client: Client, group: usize, definitions: usize) -> Result<()> {
     let kinds = (group..definitions).step_by(GROUPS);
     let group = format!("g{group}.example.com");

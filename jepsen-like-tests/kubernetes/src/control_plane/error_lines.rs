@@ -1,11 +1,12 @@
-//! The error lines in the logs of Kubernetes components, as far as they are the same in every run.
+//! Extracts the error lines from the logs of Kubernetes components, in a form that can be compared
+//! between runs.
 //!
-//! Invariant: two lines are the same when a component wrote them at one place in its source with
-//! one text, where numbers, names drawn at random and what a gRPC error describes do not count.
-//! What a request meets that is under way when the leader is killed is chance on both stores; the
-//! rows of [`CHANCE`] name it, and each says why.
+//! Invariant: two lines are equal if a component logged them at the same source location with the
+//! same text, ignoring numbers, generated names and gRPC error descriptions. The errors of requests
+//! in flight when the leader is killed vary randomly on both stores; [`CHANCE`] lists them, each
+//! with a reason.
 //!
-//! Must not know: what led to a line.
+//! Must not know: what caused a line.
 
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -15,9 +16,9 @@ use anyhow::Result;
 /// The error lines of a run.
 #[derive(Debug, Default)]
 pub(super) struct ErrorLines {
-    /// Masked lines, each with the first real one.
+    /// The masked lines, each with its first unmasked example.
     pub(super) lines: BTreeMap<String, String>,
-    /// How many lines each row of [`CHANCE`] left out, by what it looks for.
+    /// The number of lines that each entry of [`CHANCE`] excluded, by pattern.
     pub(super) chance: BTreeMap<&'static str, usize>,
 }
 
@@ -30,7 +31,7 @@ impl ErrorLines {
     }
 }
 
-/// What is in lines that are left out, and why.
+/// The patterns of error lines that occur by chance and are ignored, each with the reason.
 pub(crate) const CHANCE: [(&str, &str); 8] = [
     ("code = Unavailable", "the member that got the request, or the leader, was killed"),
     ("code:0xe,", "the same, as the client library prints it"),
@@ -38,29 +39,29 @@ pub(crate) const CHANCE: [(&str, &str); 8] = [
     ("code = DeadlineExceeded", "the same, as the client library prints it"),
     ("is not as new as written version", "a watch was connected to the killed member"),
     ("etcdserver: request timed out", "the same, as kube-apiserver passes it on"),
-    // At its start, with a single real etcd too: in 15 and 17 of 24 starts.
+    // This occurs at kube-apiserver's start, also with a single etcd: in 15 and 17 of 24 starts.
     (
         "err=\"namespaces \\\"kube-system\\\" not found",
         "kube-apiserver writes its lease and a ConfigMap before it has created their namespace",
     ),
-    // What the compactor of kube-apiserver prints of its own watch.
+    // The compactor of kube-apiserver logs this about its own watch.
     (
         "]): etcdserver: mvcc: required revision",
         "kube-apiserver's compactor reopens its watch at a revision that the suite has compacted",
     ),
 ];
 
-/// A line that says that something failed and not why, and what is in the line before it, which
-/// says it.
+/// An error line that gives no reason, and the patterns of the preceding line that gives the
+/// reason.
 ///
-/// kube-controller-manager: `SwapNodeControllerTaint` writes its error and returns `false`, and its
-/// caller writes that. With the real etcd, too: in 3 of 14 runs.
+/// In kube-controller-manager, `SwapNodeControllerTaint` logs its error and returns `false`, and
+/// then its caller logs the failure. This also happens with etcd, in 3 of 14 runs.
 const WITHOUT_REASON: (&str, [&str; 2]) = (
     "\"Failed to taint NoSchedule on node, requeue it\"",
     ["err=\"unable to taint ", "err=\"unable to remove "],
 );
 
-/// Reads the logs of the real components below a folder.
+/// Reads the logs of the upstream Kubernetes components below a folder.
 pub(super) fn read(folder: &Path) -> Result<ErrorLines> {
     let mut seen = ErrorLines::default();
     for entry in std::fs::read_dir(folder)? {
@@ -89,11 +90,12 @@ pub(super) fn read(folder: &Path) -> Result<ErrorLines> {
     Ok(seen)
 }
 
-/// What each line of a log is; one that only repeats that something failed is what its reason is.
+/// Classifies each line of a log. A line that only repeats a failure gets the class of the line
+/// that gave the reason.
 fn read_log(text: &str) -> Vec<(LineClass, &str)> {
     let (repeats, reasons) = WITHOUT_REASON;
     let mut read = Vec::new();
-    // Of the last reason, until it is repeated.
+    // The pattern that matched the last line with a reason, kept until that failure is repeated.
     let mut chance = None;
     for line in text.lines() {
         let mut this = read_line(line);
@@ -108,17 +110,18 @@ fn read_log(text: &str) -> Vec<(LineClass, &str)> {
     read
 }
 
-/// What a line of a log is.
+/// The classification of a log line.
 #[derive(Debug, PartialEq, Eq)]
 enum LineClass {
     NoError,
-    /// It belongs to this row of [`CHANCE`].
+    /// An ignored error that matches this entry of [`CHANCE`].
     Chance(&'static str),
-    /// It without what changes.
+    /// An error line with its variable parts masked.
     Error(String),
 }
 
-/// *Shape*: `E1121 16:10:24.123456   123 place.go:12] text` becomes `place.go:12] text`.
+/// Classifies one log line. *Shape*: `E1121 16:10:24.123456 123 place.go:12] text` becomes
+/// `place.go:12] text`.
 fn read_line(line: &str) -> LineClass {
     if line.starts_with("panic: ") || line.starts_with("fatal error: ") {
         return LineClass::Error(line.to_owned());
@@ -132,7 +135,7 @@ fn read_line(line: &str) -> LineClass {
     LineClass::Error(format!("{place}] {}", words.join(" ")))
 }
 
-/// The place and the text of an error's line.
+/// Returns the source location and text of a klog error line.
 fn klog_error(line: &str) -> Option<(&str, &str)> {
     let rest = line.strip_prefix(['E', 'F'])?;
     if !rest.get(..4)?.bytes().all(|byte| byte.is_ascii_digit()) {
@@ -142,7 +145,8 @@ fn klog_error(line: &str) -> Option<(&str, &str)> {
     Some((head.rsplit(' ').next()?, text))
 }
 
-/// A word with its digits, and with whatever a generated name ends in, masked.
+/// Masks the parts of a word that contain digits, such as numbers and the suffixes of generated
+/// names.
 fn word(word: &str) -> String {
     let mut out = String::new();
     for part in word.split_inclusive(['-', '/', '"', '=', '.', ':', ',']) {

@@ -1,6 +1,6 @@
-//! The steps of the walk through the real control plane, each with its expected result.
+//! The steps of the scenario with the upstream control plane, each with its expected result.
 //!
-//! Invariant: every wait has a deadline; a failed check is noted and the walk continues.
+//! Invariant: every wait has a deadline; a failed check is recorded and the scenario continues.
 //!
 //! Must not know: which store is under the API server.
 
@@ -24,7 +24,7 @@ use crate::walk::{WalkOutcome, note};
 use crate::workload::get;
 
 const MAPS: &str = "/api/v1/namespaces/default/configmaps";
-/// Clients that create ConfigMaps at the same time.
+/// The number of clients that create ConfigMaps concurrently.
 const CLIENTS: usize = 8;
 /// Number of consistent lists of a resource that gets no writes.
 const QUIET_LISTS: usize = 5;
@@ -48,12 +48,12 @@ pub(super) async fn bootstrap(client: &Client, walked: &mut WalkOutcome) -> Resu
     Ok(())
 }
 
-/// ConfigMaps on their way.
+/// The tasks that are creating ConfigMaps.
 #[derive(Debug)]
 pub(super) struct Maps(JoinSet<Result<()>>);
 
 impl Maps {
-    /// Starts to create them; `made` counts those that were acknowledged.
+    /// Starts creating the ConfigMaps. `made` counts the acknowledged creates.
     pub(super) fn fill(client: &Client, count: usize, made: &Arc<AtomicUsize>) -> Self {
         let mut tasks = JoinSet::new();
         for first in 0..CLIENTS {
@@ -69,7 +69,7 @@ impl Maps {
         Self(tasks)
     }
 
-    /// Waits for the last one.
+    /// Waits until all ConfigMaps are created.
     pub(super) async fn done(mut self) -> Result<()> {
         while let Some(done) = self.0.join_next().await {
             done??;
@@ -84,7 +84,7 @@ fn map_name(number: usize) -> String {
 
 /// Creates a ConfigMap, retrying while the outcome is unknown, and returns its revision.
 ///
-/// *Shape*: 0 when an earlier try turns out to have made it.
+/// *Shape*: 0 if an earlier attempt turns out to have created it.
 async fn create(client: &Client, name: &str, text: &str) -> Result<u64> {
     let metadata = json!({"name": name, "labels": {"of": "walk"}});
     let data = json!({"text": text.repeat(50)});
@@ -115,7 +115,7 @@ fn items(list: &Value) -> &[Value] {
     list["items"].as_array().map_or(&[], Vec::as_slice)
 }
 
-/// Every pod was bound to a node, by the scheduler.
+/// Checks that the scheduler bound every pod to a node.
 pub(super) async fn bound(
     client: &Client,
     replicas: usize,
@@ -141,7 +141,7 @@ pub(super) async fn bound(
     Ok(())
 }
 
-/// Nothing that was acknowledged is lost.
+/// Checks that no acknowledged ConfigMap was lost or changed.
 pub(super) async fn all_there(
     client: &Client,
     count: usize,
@@ -201,7 +201,7 @@ pub(super) async fn pages(
     Ok(())
 }
 
-/// Lists stay right though they come from the API server's cache.
+/// Checks that lists are up to date even though they come from the API server's cache.
 pub(super) async fn progress(client: &Client, walked: &mut WalkOutcome) -> Result<()> {
     let (mut right, mut newest) = (0, 0);
     for number in 0..QUIET_LISTS {
@@ -230,7 +230,7 @@ pub(super) async fn progress(client: &Client, walked: &mut WalkOutcome) -> Resul
     Ok(())
 }
 
-/// The killed member has caught up: all hashes are the same.
+/// Waits until the killed member has caught up and all members have the same hash.
 pub(super) async fn members_agree(
     programs: &Programs,
     cluster: &ApiCluster,
@@ -253,7 +253,7 @@ pub(super) async fn members_agree(
     Ok(())
 }
 
-/// The API server has listed with the streaming RPC.
+/// Checks that the API server has used the RangeStream RPC for lists.
 pub(super) async fn streamed(cluster: &ApiCluster, walked: &mut WalkOutcome) -> Result<()> {
     let mut calls = 0.0;
     for endpoint in &cluster.endpoints {
@@ -271,11 +271,11 @@ async fn ask(client: &Client, path: &str) -> Result<ApiAnswer> {
     client.ask("GET", path, &[("Accept", "application/json")], Bytes::new()).await
 }
 
-/// The metrics page of a member.
+/// Fetches the metrics page of a member.
 async fn scrape(endpoint: &str) -> Result<String> {
     let host = endpoint.trim_start_matches("http://");
     let mut socket = tokio::net::TcpStream::connect(host).await?;
-    // By HTTP 1.0, so that the page is not cut into chunks.
+    // Use HTTP/1.0, so that the response is not chunked.
     let request = format!("GET /metrics HTTP/1.0\r\nHost: {host}\r\nConnection: close\r\n\r\n");
     socket.write_all(request.as_bytes()).await?;
     let mut text = Vec::new();
@@ -283,7 +283,7 @@ async fn scrape(endpoint: &str) -> Result<String> {
     Ok(String::from_utf8_lossy(&text).into_owned())
 }
 
-/// The sum of the samples whose line is wanted.
+/// Returns the sum of the metric samples whose lines match the predicate.
 fn sum(page: &str, wanted: impl Fn(&str) -> bool) -> f64 {
     let values =
         page.lines().filter(|line| wanted(line)).filter_map(|line| line.rsplit(' ').next());

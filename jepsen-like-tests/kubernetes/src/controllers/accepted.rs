@@ -1,7 +1,7 @@
-//! What the comparison of controllers leaves out in every scenario, and its section of the
-//! compatibility page.
+//! The differences that the controller comparison ignores in every scenario, and their section of
+//! the compatibility page.
 //!
-//! Invariant: no exception is about the number of pods, a final spec, the counts of a status, or
+//! Invariant: no exception concerns the number of pods, a final spec, the counts in a status, or
 //! conditions.
 
 use std::collections::BTreeSet;
@@ -24,16 +24,17 @@ pub(super) const RACES: &[(&str, &str, &str)] = &[
 
 const TRIGGER_TIME: &str = "metadata.annotations[endpoints.kubernetes.io/last-change-trigger-time]";
 
-/// Events about a failed write. They are left out only if their message is in [`LOST_RACES`].
+/// The reasons of events that report a failed write. Such an event is ignored only if its message
+/// matches [`LOST_RACES`].
 const FAILED_WRITES: [&str; 3] =
     ["FailedToCreateEndpoint", "FailedToUpdateEndpoint", "FailedToUpdateEndpointSlices"];
-/// Parts of the errors of a write that raced with another, in lower case.
+/// Lower-case fragments of the errors that a write gets when it races with another write.
 const LOST_RACES: [&str; 4] =
     ["already exists", "not found", "cannot be fulfilled", "being terminated"];
-/// Part of the error of an update that lost a race; any controller may report it.
+/// A fragment of the conflict error of an update that lost a race. Any controller may report it.
 const CONFLICT: &str = "the object has been modified";
 
-/// How many random scenarios are searched for `ignore` lines.
+/// The number of random scenarios that are searched for `ignore` lines.
 const RANDOM_SCENARIOS: u64 = 200;
 
 /// Returns whether an event reports only that a write lost a race.
@@ -43,7 +44,8 @@ pub(super) fn is_lost_race(reason: &str, message: &str) -> bool {
         || FAILED_WRITES.contains(&reason) && LOST_RACES.iter().any(|part| message.contains(part))
 }
 
-/// Returns the description of a `kube-root-ca.crt` ConfigMap, which Engram words itself.
+/// Returns the description annotation of a `kube-root-ca.crt` ConfigMap, for which Engram uses its
+/// own wording.
 pub(super) fn root_ca_description(object: &mut Value) -> Option<&mut Value> {
     if object["kind"] != "ConfigMap" || object["metadata"]["name"] != "kube-root-ca.crt" {
         return None;

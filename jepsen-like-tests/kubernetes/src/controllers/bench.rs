@@ -1,8 +1,8 @@
-//! Measures our controllers and scheduler beside the real ones.
+//! Benchmarks Engram's controllers and scheduler against the upstream ones.
 //!
-//! Invariants: each side has the machine to itself, a new store and API server of ours, and the
-//! same simulated nodes in a process that is not counted. Progress is read from watches of a few
-//! objects, so that looking costs next to nothing.
+//! Invariants: each side has the machine to itself, a fresh Engram store and API server, and the
+//! same simulated nodes in a process that is not measured. Progress is read from watches on a few
+//! objects, so that observing costs almost nothing.
 
 use std::time::{Duration, Instant};
 
@@ -22,24 +22,25 @@ const REPLICAS_MAX: usize = 100;
 const DEPLOYMENTS: &str = "/apis/apps/v1/namespaces/default/deployments";
 const PODS: &str = "/api/v1/namespaces/default/pods";
 
-/// The sizes of the benchmark.
+/// The workload sizes of the benchmark.
 #[derive(Debug, clap::Args)]
 pub struct BenchSizes {
-    /// Pods, in Deployments of a hundred.
+    /// Number of pods, created in Deployments of 100 replicas.
     #[arg(long, default_value_t = 5_000)]
     pods: usize,
-    /// Simulated nodes.
+    /// Number of simulated nodes.
     #[arg(long, default_value_t = 500)]
     nodes: usize,
-    /// Objects among which one change is measured: the pods, and ConfigMaps for the rest.
+    /// Total number of objects while the cost of one change is measured: the pods, plus ConfigMaps
+    /// for the rest.
     #[arg(long, default_value_t = 100_000)]
     objects: usize,
-    /// Changes of which the mean is taken.
+    /// Number of changes over which the cost is averaged.
     #[arg(long, default_value_t = 50)]
     changes: usize,
 }
 
-/// What was measured, its value and its unit.
+/// The name, value and unit of a measurement.
 type Measurement = (String, f64, &'static str);
 
 /// Measures both sides and prints the table.
@@ -64,7 +65,8 @@ pub async fn run(programs: &Programs, sizes: &BenchSizes) -> Result<()> {
     programs::finish("controllers bench", real.len() as u64, 0, again)
 }
 
-/// A cluster with ready nodes, whose process is the last of the side, and without controllers.
+/// Starts a cluster with ready nodes and without controllers. The nodes run in the side's last
+/// process.
 async fn start(programs: &Programs, nodes: usize) -> Result<(tempfile::TempDir, Side)> {
     let folder = tempfile::tempdir()?;
     let flags = ["--disable-admission-plugins=ServiceAccount,TaintNodesByCondition"];
@@ -76,7 +78,7 @@ async fn start(programs: &Programs, nodes: usize) -> Result<(tempfile::TempDir, 
     Ok((folder, side))
 }
 
-/// The scheduler alone: it starts when all pods wait, and no node runs them.
+/// Measures the scheduler alone. It starts when all pods are pending, and no node runs the pods.
 async fn scheduling(programs: &Programs, sizes: &BenchSizes, who: Api) -> Result<Measurement> {
     let (_folder, mut side) = start(programs, sizes.nodes).await?;
     side.processes.pop();
@@ -145,7 +147,7 @@ async fn workloads(programs: &Programs, sizes: &BenchSizes, who: Api) -> Result<
     Ok(rows)
 }
 
-/// The CPU time for growing a Deployment by one replica, in milliseconds.
+/// Returns the mean CPU time for scaling a Deployment up by one replica, in milliseconds.
 async fn change(client: &Client, running: &[Process], changes: usize) -> Result<f64> {
     let before = cpu_ms(running);
     for more in 1..=changes {
@@ -175,7 +177,7 @@ async fn wait_ready(client: &Client, set: &str, count: usize) -> Result<()> {
     .await
 }
 
-/// Watches until so many events have counted.
+/// Watches until `wanted` events have matched the predicate.
 async fn count_events(
     client: &Client,
     target: &str,
@@ -229,7 +231,8 @@ async fn send(client: &Client, method: &str, path: &str, media: &str, body: &Val
     Ok(())
 }
 
-/// The CPU time that the processes have used so far. *Source*: proc_pid_stat(5), in ticks of 10 ms.
+/// Returns the CPU time that the processes have used so far. *Source*: proc_pid_stat(5), in ticks
+/// of 10 ms.
 fn cpu_ms(processes: &[Process]) -> f64 {
     let ticks = processes.iter().map(|process| {
         let stat =

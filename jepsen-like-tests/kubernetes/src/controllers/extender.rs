@@ -1,7 +1,8 @@
 //! The scheduler extenders that `scenarios/scheduler-config.yaml` names.
 //!
 //! `licences` passes nodes whose label `licence` is a number, which is also their score, and allows
-//! no preemption on the node `spared`. `seats` passes the last node by name, and refuses to bind.
+//! no preemption on the node `spared`. `seats` passes the last node by name, and rejects bind
+//! requests.
 
 use std::net::SocketAddr;
 
@@ -18,7 +19,7 @@ use tokio::net::TcpListener;
 
 use super::mirror::{items, text};
 
-/// Serves on a free loopback port for as long as the runtime lives.
+/// Serves the extenders on a free loopback port for as long as the runtime lives.
 pub(super) async fn start() -> Result<SocketAddr> {
     let listener = TcpListener::bind("127.0.0.1:0").await?;
     let address = listener.local_addr()?;

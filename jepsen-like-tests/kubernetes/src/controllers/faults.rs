@@ -1,7 +1,7 @@
 //! Kills the leading controller process, the leader of the store, or both, while scenarios run.
 //!
-//! Invariant: each scenario holds one of its writes back until a fault is about to happen, so that
-//! the fault meets the work that this write causes.
+//! Invariant: each scenario delays one of its writes until just before a fault, so that the fault
+//! interrupts the work that this write causes.
 
 use std::cell::Cell;
 use std::time::Duration;
@@ -16,20 +16,20 @@ use crate::pause;
 use crate::process::{Process, Programs};
 use crate::sides::{Api, Side};
 
-/// How long scenarios have to join the next fault.
+/// The time that scenarios have to register for the next fault.
 const GATHERING: Duration = Duration::from_secs(2);
 const ELECTION: [&str; 2] = ["--leader-elect=true", "--leader-elect-lease-duration=5s"];
 
-/// Where scenarios and the faults of their cluster meet.
+/// Synchronizes scenarios with the faults injected into their cluster.
 #[derive(Debug, Default)]
 pub(super) struct FaultClock {
     is_wanted: Cell<bool>,
-    /// How many faults have begun.
+    /// The number of faults that have started.
     pub(super) count: Cell<u64>,
 }
 
 impl FaultClock {
-    /// Returns just before the next fault.
+    /// Requests a fault and returns just before it is injected.
     pub(super) async fn next(&self) {
         let seen = self.count.get();
         self.is_wanted.set(true);
@@ -39,7 +39,8 @@ impl FaultClock {
     }
 }
 
-/// Keeps two elected controller processes running, and causes the faults. Returns only an error.
+/// Keeps two controller processes with leader election running, and injects the faults. Returns
+/// only on an error.
 pub(super) async fn cause(
     programs: &Programs,
     store: &mut ApiCluster,
@@ -54,7 +55,7 @@ pub(super) async fn cause(
     let mut started = 0;
     loop {
         for mut ended in running.extract_if(.., |it| it.ended().is_some()) {
-            // That is what a process must do when the store was away for too long.
+            // A controller process must exit like this if the store was unavailable for too long.
             ensure!(has_logged(&ended, "the leadership was lost"), "{:?}", ended.ended());
         }
         while running.len() < 2 {

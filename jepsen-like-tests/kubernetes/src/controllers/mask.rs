@@ -1,5 +1,5 @@
-//! Masks what two correct runs do not have in common: uids, times, addresses, generated names, and
-//! the order of sets.
+//! Masks the values that may differ between two correct runs: UIDs, times, addresses, generated
+//! names, and the order of sets.
 
 use std::collections::HashMap;
 
@@ -7,11 +7,11 @@ use serde_json::Value;
 
 use super::mirror::text;
 
-/// The letters of generated names and of the hashes of templates.
+/// The characters of generated name suffixes and template hashes.
 const RANDOM_LETTERS: &str = "bcdfghjklmnpqrstvwxz2456789";
-/// Fields of which only the presence counts.
+/// The fields of which only the presence is compared.
 const ARBITRARY: &[&str] = &["resourceVersion", "nodePort", "healthCheckNodePort"];
-/// Lists whose order means nothing.
+/// The list fields whose order is not significant.
 pub(super) const SETS: &[&str] = &[
     "active",
     "addresses",
@@ -25,25 +25,27 @@ pub(super) const SETS: &[&str] = &[
     "taints",
     "volumesAttached",
 ];
-/// In a shape, `9` is any digit and `f` any hexadecimal one.
+/// The patterns to mask, with their replacements. In a pattern, `9` matches any decimal digit and
+/// `f` any hexadecimal digit.
 const SHAPES: &[(&str, &str)] = &[
     ("ffffffff-ffff-ffff-ffff-ffffffffffff", "<uid>"),
     ("9999-99-99T99:99:99.999999Z", "<time>"),
     ("9999-99-99T99:99:99", "<time>"),
 ];
-/// Where the addresses of Services, nodes and pods come from.
+/// The prefixes of the address ranges of Services, nodes and pods.
 const RANGES: &[&str] = &["10.0.", "10.128.", "10.200.", "10.201.", "10.202.", "10.203."];
 
 /// The masks of one scenario on one side.
 #[derive(Debug, Default)]
 pub(super) struct Masks {
     pub(super) hides_nodes: bool,
-    /// The number of the revision that each hash of a template stands for.
+    /// The revision number that replaces each template hash.
     pub(super) revisions: HashMap<String, String>,
 }
 
 impl Masks {
-    /// Learns the hash of a ReplicaSet or ControllerRevision.
+    /// Records which revision the hash in the name of a ReplicaSet or ControllerRevision stands
+    /// for.
     pub(super) fn learn(&mut self, object: &Value) {
         let metadata = &object["metadata"];
         let revision = match text(&object["kind"]) {
@@ -54,13 +56,14 @@ impl Masks {
         let hash = text(&metadata["name"]).rsplit('-').next().unwrap_or_default();
         if looks_random(hash) {
             let known = self.revisions.entry(hash.to_owned()).or_default();
-            // Two owners with one template share its hash.
+            // Two owners with the same template share its hash.
             *known = format!("<revision {revision}>").max(known.clone());
         }
     }
 
     pub(super) fn object(&self, mut object: Value) -> Value {
-        // How many writes a spec took is up to chance; whether a status is of the last one is not.
+        // The generation varies between runs. Only whether a status refers to the latest generation
+        // is compared.
         let generation = object["metadata"]["generation"].take();
         self.value("", object, &generation)
     }
@@ -106,7 +109,8 @@ impl Masks {
         masked
     }
 
-    /// How many bytes at the start of a text are masked, and by what.
+    /// Returns the length and the replacement of the value to mask at the start of a text, if there
+    /// is one.
     fn mask_at(&self, text: &str, follows_dash: bool) -> Option<(usize, &str)> {
         let run = |is_in: fn(char) -> bool| text.find(|c| !is_in(c)).unwrap_or(text.len());
         if follows_dash {
@@ -125,9 +129,9 @@ impl Masks {
     }
 }
 
-/// Sorts the names of rival autoscalers in the messages of an object. The real controller prints
-/// them in the order of a hash map, anew in each pass. Only for the real side: ours must print the
-/// sorted message.
+/// Sorts the names of conflicting autoscalers in an object's messages. The upstream controller
+/// prints them in hash map order, which changes with each sync. This is applied only to the
+/// upstream side; Engram must print the names sorted.
 pub(super) fn sort_rival_autoscalers(value: &mut Value) {
     const START: &str = "more than one HPA (e.g. [";
     match value {

@@ -1,5 +1,5 @@
-//! A copy of all objects of a cluster, kept by one watch per resource, so that a comparison costs
-//! the server nothing.
+//! A local copy of all objects of a cluster, maintained by one watch per resource, so that
+//! comparisons put no load on the server.
 
 use std::cell::{Ref, RefCell};
 use std::collections::{BTreeMap, BTreeSet, HashMap};
@@ -23,7 +23,8 @@ pub(super) struct ServedKind {
 }
 
 impl ServedKind {
-    /// The path of its objects in a namespace; in all, if that is empty.
+    /// Returns the collection path in a namespace, or across all namespaces if `namespace` is
+    /// empty.
     pub(super) fn path(&self, namespace: &str) -> String {
         let root = root(&self.api_version);
         if self.is_namespaced && !namespace.is_empty() {
@@ -38,27 +39,27 @@ fn root(api_version: &str) -> String {
     format!("/{}/{api_version}", if api_version == "v1" { "api" } else { "apis" })
 }
 
-/// What is in one namespace, or in none.
+/// The objects of one namespace, or the cluster-scoped objects.
 #[derive(Debug, Default)]
 pub(super) struct NamespaceCopy {
-    /// By uid.
+    /// The current objects, by UID.
     pub(super) objects: BTreeMap<String, Value>,
-    /// The uids of all objects that ever were there, by kind.
+    /// The UIDs of all objects that have ever existed here, by kind.
     pub(super) history: BTreeMap<String, BTreeSet<String>>,
     changes: u64,
 }
 
-/// The copy of one cluster.
+/// The local copy of one cluster's objects.
 #[derive(Debug)]
 pub(super) struct ClusterMirror {
     kinds: Vec<ServedKind>,
     namespaces: RefCell<HashMap<String, NamespaceCopy>>,
-    /// The kinds of which the first state has arrived.
+    /// The kinds whose initial list has been received.
     complete: RefCell<BTreeSet<String>>,
 }
 
 impl ClusterMirror {
-    /// An empty copy that knows the server's resources.
+    /// Discovers the server's resources and returns an empty mirror for them.
     pub(super) async fn discover(client: &Client) -> Result<Self> {
         let get = async |path: &str| -> Result<Value> {
             Ok(serde_json::from_slice(&client.ask("GET", path, &[], Bytes::new()).await?.body)?)
@@ -84,7 +85,7 @@ impl ClusterMirror {
         Ok(Self { kinds, namespaces: RefCell::default(), complete: RefCell::default() })
     }
 
-    /// The resource with this kind, plural or short name.
+    /// Returns the resource with this kind, plural or short name.
     pub(super) fn kind(&self, name: &str) -> Result<&ServedKind> {
         let is = |known: &str| known.eq_ignore_ascii_case(name);
         let found = self.kinds.iter().find(|it| {
@@ -93,28 +94,30 @@ impl ClusterMirror {
         found.with_context(|| format!("unknown kind {name:?}"))
     }
 
-    /// Everything, by namespace.
+    /// Returns all mirrored objects, by namespace.
     pub(super) fn namespaces(&self) -> Ref<'_, HashMap<String, NamespaceCopy>> {
         self.namespaces.borrow()
     }
 
-    /// *Errors*: the kinds whose first state has not arrived.
+    /// Checks that the initial list of every kind has been received. *Errors*: names the kinds that
+    /// are still missing.
     pub(super) fn check_complete(&self) -> Result<(), String> {
         let kinds = self.kinds.iter().map(|it| it.kind.as_str());
         let missing: Vec<_> = kinds.filter(|it| !self.complete.borrow().contains(*it)).collect();
         if missing.is_empty() { Ok(()) } else { Err(format!("no list of {}", missing.join(", "))) }
     }
 
-    /// A number that rises with each change in these namespaces.
+    /// Returns a counter that increases with each change in these namespaces.
     pub(super) fn changes(&self, namespaces: &[&str]) -> u64 {
         let all = self.namespaces();
         namespaces.iter().filter_map(|name| all.get(*name)).map(|it| it.changes).sum()
     }
 
-    /// Keeps the copy up to date; returns only when the server is gone.
+    /// Keeps the mirror up to date. Returns only when the server is unreachable.
     pub(super) async fn follow(&self, client: &Client) -> Result<()> {
         let mut streams = Vec::new();
-        // On a busy machine, connections that are all opened at once are closed before their turn.
+        // Open the watches in batches. On a busy machine, connections opened all at once are closed
+        // before they are served.
         for kinds in self.kinds.chunks(8) {
             streams.extend(try_join_all(kinds.iter().map(|kind| self.open(client, kind))).await?);
         }
@@ -163,12 +166,12 @@ impl ClusterMirror {
     }
 }
 
-/// The text of a value; empty if it is not a string.
+/// Returns a JSON value as a string, or an empty string if it has another type.
 pub(super) fn text(value: &Value) -> &str {
     value.as_str().unwrap_or_default()
 }
 
-/// The items of a list; none if it is something else.
+/// Returns the items of a JSON array, or an empty slice if the value has another type.
 pub(super) fn items(value: &Value) -> &[Value] {
     value.as_array().map_or(&[], Vec::as_slice)
 }

@@ -1,7 +1,9 @@
-//! The differential run for controllers: the same scenarios with the real kube-controller-manager
-//! and kube-scheduler and with ours, each on our API server with simulated nodes.
+//! The differential test for controllers. It runs the same scenarios with the upstream
+//! kube-controller-manager and kube-scheduler and with Engram's, each on Engram's API server with
+//! simulated nodes.
 //!
-//! Invariant: everything runs on the caller's thread, with which the started processes end.
+//! Invariant: everything runs on the caller's thread, and the started processes exit with that
+//! thread.
 //!
 //! Must not know: how any controller works.
 
@@ -29,54 +31,57 @@ use crate::process::Programs;
 use script::Script;
 
 const FOLDER: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/scenarios");
-/// Another pair of clusters is worth its start for so many scenarios that are alone.
+/// The number of `alone` scenarios that justifies starting another pair of clusters.
 const ALONE_PER_PAIR: usize = 12;
 
-/// Which scenarios are played, and how.
+/// The flags that select scenarios and control how they run.
 #[derive(Debug, clap::Args)]
 pub struct ScenarioFlags {
-    /// Files of scenarios, in place of all in the folder `scenarios`.
+    /// Scenario files to run instead of all files in the `scenarios` folder.
     #[arg(long)]
     file: Vec<PathBuf>,
-    /// Only the scenarios whose name contains one of these.
+    /// Run only the scenarios whose name contains one of these strings.
     #[arg(long)]
     only: Vec<String>,
-    /// Only the scenarios that are marked as samples.
+    /// Run only the scenarios that are marked as samples.
     #[arg(long)]
     sample: bool,
-    /// Random scenarios, besides the scripted ones.
+    /// Number of random scenarios to run in addition to the scripted ones.
     #[arg(long, default_value_t = 0)]
     random: u64,
-    /// What random scenarios and faults are drawn from.
+    /// Seed for random scenarios and faults.
     #[arg(long, default_value_t = 1)]
     seed: u64,
-    /// Run ours as two elected processes on three store members, and kill leaders meanwhile.
+    /// Run Engram's controllers as two processes with leader election on a three-member store, and
+    /// kill leaders during the scenarios.
     #[arg(long, conflicts_with = "against")]
     faults: bool,
-    /// Ours, or the real ones once more, which shows what a scenario leaves to chance.
+    /// Controllers to compare with the upstream ones: `ours` for Engram's, or `real` for a second
+    /// upstream run, which reveals nondeterminism in a scenario.
     #[arg(long, default_value = "ours", value_parser = ["ours", "real"])]
     against: String,
-    /// Print what the real controllers made, as it is compared.
+    /// Print the objects that the upstream controllers created, in the form in which they are
+    /// compared.
     #[arg(long)]
     show: bool,
     /// Print the differences that `ignore` hides at the end of each scenario.
     #[arg(long)]
     show_ignored: bool,
-    /// Seconds that a wait or a comparison may take.
+    /// Timeout in seconds for each wait or comparison.
     #[arg(long, default_value_t = 90)]
     patience: u64,
-    /// Scenarios that run at the same time in the cluster that they share.
+    /// Number of scenarios that run concurrently in the shared cluster.
     #[arg(long, default_value_t = 10, value_parser = clap::value_parser!(u16).range(1..))]
     side_by_side: u16,
-    /// The most pairs of clusters for scenarios that are alone.
+    /// Maximum number of cluster pairs for scenarios that need a cluster to themselves.
     #[arg(long, default_value_t = 3, value_parser = clap::value_parser!(u16).range(1..))]
     pairs: u16,
-    /// Keep the logs, in a new folder under this one.
+    /// Keep the logs in a new folder inside this folder.
     #[arg(long, value_name = "FOLDER")]
     keep: Option<PathBuf>,
 }
 
-/// Plays the scenarios and prints what differs.
+/// Runs the scenarios and prints the differences.
 ///
 /// *Errors*: a scenario failed, or a cluster did not start.
 pub async fn run(programs: &Programs, flags: &ScenarioFlags) -> Result<()> {

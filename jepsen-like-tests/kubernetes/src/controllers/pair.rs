@@ -1,4 +1,4 @@
-//! Two clusters that play the same scenarios in step, and are compared.
+//! Runs the same scenarios on two clusters in lockstep and compares the results.
 
 use std::cell::{Cell, RefCell};
 use std::path::Path;
@@ -22,14 +22,15 @@ use crate::pause;
 use crate::process::Programs;
 use crate::sides::{Api, Side, Store};
 
-/// For how long both sides must be equal and unchanged.
+/// How long both sides must stay equal and unchanged for a comparison to pass.
 const SETTLED: Duration = Duration::from_secs(1);
 const START_PATIENCE: Duration = Duration::from_secs(180);
-/// Longer than the takeover of killed controllers.
+/// The timeout for an event when faults are injected. It is longer than the failover of killed
+/// controllers.
 const EVENT_PATIENCE: Duration = Duration::from_secs(40);
 const LINES_SHOWN_MAX: usize = 40;
 
-/// Shows that the scheduler and the garbage collector are at work.
+/// A script that verifies that the scheduler and the garbage collector are running.
 const WARM_UP: &str = "== start
 create configmap owned {metadata: {ownerReferences: [{apiVersion: v1, kind: Pod, name: x, uid: x}]}}
 create pod first {spec: {containers: [{name: c, image: i}]}}
@@ -44,7 +45,7 @@ node node-2 $LARGE
 node node-3 $LARGE
 ";
 
-/// The real side first, then ours.
+/// The two clusters under comparison: upstream first, then Engram.
 struct ClusterPair<'a> {
     flags: &'a ScenarioFlags,
     sides: [Side; 2],
@@ -54,8 +55,8 @@ struct ClusterPair<'a> {
     descriptions_differ: &'a Cell<bool>,
 }
 
-/// Starts two clusters and plays scenarios from the end of a list until it is empty. All of them
-/// are alone, or none. Returns how many failed.
+/// Starts two clusters and runs scenarios from the end of a list until it is empty. Either all of
+/// them need a cluster to themselves, or none does. Returns the number of failures.
 pub(super) async fn play_all(
     programs: &Programs,
     folder: &Path,
@@ -171,7 +172,8 @@ impl ClusterPair<'_> {
             let taken = match step {
                 ScriptStep::Compare => self.compare(players).await,
                 ScriptStep::Event { .. } if self.flags.faults => {
-                    // Ours may have died with the event. If not, the next step must not overtake.
+                    // Engram's controller may have been killed before it sent the event. Wait
+                    // anyway, so that the next step does not run too early.
                     let ours = tokio::time::timeout(EVENT_PATIENCE, players[1].take(step));
                     tokio::join!(players[0].take(step), ours).0
                 }
@@ -229,7 +231,7 @@ impl ClusterPair<'_> {
                 .push((if is_of_events { kind } else { &player.mirror.kind(kind)?.kind }, place));
         }
         if self.flags.faults {
-            // A killed process takes the events with it that it has not sent.
+            // A killed process loses the events that it has not sent yet.
             ignored.push(("event", ""));
         }
         let mut objects = player.objects();
@@ -246,7 +248,7 @@ impl ClusterPair<'_> {
     }
 }
 
-/// Does the same on both sides at the same time.
+/// Runs the same action on both sides concurrently.
 async fn both(
     players: &[Player<'_>; 2],
     act: impl AsyncFn(&Player<'_>) -> Result<()>,

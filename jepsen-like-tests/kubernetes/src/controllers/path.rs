@@ -1,4 +1,4 @@
-//! Paths into objects, and the tests that scenarios make of what is there.
+//! Field paths into objects, and the conditions that scenarios test on their values.
 
 use anyhow::{Result, ensure};
 use serde_json::Value;
@@ -17,7 +17,7 @@ impl FieldPath {
         Self(parts.into_iter().map(str::to_owned).collect())
     }
 
-    /// All values at the path, as text.
+    /// Returns all values at the path, as text.
     pub(super) fn texts(&self, object: &Value) -> Vec<String> {
         let mut found = vec![object];
         for part in &self.0 {
@@ -72,12 +72,12 @@ fn remove(value: &mut Value, path: &[String]) {
     }
 }
 
-/// `PATH=VALUE`, `PATH!=VALUE`, `PATH~PART`, `PATH` or `!PATH`.
+/// A condition on a field: `PATH=VALUE`, `PATH!=VALUE`, `PATH~PART`, `PATH` or `!PATH`.
 #[derive(Debug, Clone)]
 pub(super) struct FieldTest {
     pub(super) path: FieldPath,
     is_negated: bool,
-    /// From the operator on; empty in a test of presence.
+    /// The operator and the expected value. It is empty in a test for presence.
     comparison: String,
 }
 

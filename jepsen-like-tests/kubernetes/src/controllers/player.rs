@@ -1,6 +1,6 @@
-//! Takes the steps of one scenario on one cluster.
+//! Runs the steps of one scenario on one cluster.
 //!
-//! Invariant: a wait is decided by a consistent read; the mirror only says when to read again.
+//! Invariant: a wait is decided by a consistent read; the mirror only signals when to read again.
 
 use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
@@ -15,16 +15,16 @@ use crate::client::Client;
 use crate::pause;
 
 const JSON: &str = "application/json";
-/// The least time between two reads of a wait.
+/// The minimum interval between two reads during a wait.
 pub(super) const PACE: Duration = Duration::from_millis(100);
 
-/// One scenario on one cluster.
+/// Runs one scenario on one cluster.
 pub(super) struct Player<'a> {
     pub(super) mirror: &'a ClusterMirror,
     pub(super) script: &'a Script,
     pub(super) patience: Duration,
     client: Client,
-    /// The uids of what was outside of its namespace before it began.
+    /// The UIDs of the objects that existed outside the scenario's namespace before it began.
     earlier: BTreeSet<String>,
 }
 
@@ -41,13 +41,13 @@ impl<'a> Player<'a> {
         Self { mirror, script, patience, client: client.another(), earlier }
     }
 
-    /// Makes the namespace, and waits until controllers have seen it.
+    /// Creates the scenario's namespace and waits until the controllers have seen it.
     pub(super) async fn begin(&self) -> Result<()> {
         self.create("namespace", &self.script.namespace, Value::Null).await?;
         self.wait(&Expectation::parse("serviceaccount default")?).await
     }
 
-    /// Takes a step; a comparison is the caller's.
+    /// Runs one step. A comparison step is left to the caller.
     pub(super) async fn take(&self, step: &ScriptStep) -> Result<()> {
         match step {
             ScriptStep::Write { kind, which, write, is_refused } => {
@@ -80,7 +80,7 @@ impl<'a> Player<'a> {
         }
     }
 
-    /// The objects and events that belong to the scenario.
+    /// Returns the objects and events that belong to the scenario.
     pub(super) fn objects(&self) -> Vec<Value> {
         let (namespaces, own) = (self.mirror.namespaces(), &self.script.namespace);
         let all_in = |name: &str| namespaces.get(name).into_iter().flat_map(|it| &it.objects);
@@ -95,7 +95,8 @@ impl<'a> Player<'a> {
         all_in(own).chain(outside).map(|(_, object)| object.clone()).collect()
     }
 
-    /// Removes what the scenario made, so that it costs nothing and the next finds nothing of it.
+    /// Deletes the scenario's objects, so that they use no resources and do not affect the next
+    /// scenario.
     pub(super) async fn clean_up(&self) -> Result<()> {
         if self.script.stays && !self.script.is_alone {
             return Ok(());
@@ -142,7 +143,8 @@ impl<'a> Player<'a> {
             let name = text(&object["metadata"]["name"]);
             match write {
                 ObjectWrite::Evict => body["metadata"]["name"] = name.into(),
-                // A repeated request must not hit a successor of the same name.
+                // The UID precondition keeps a retried request from deleting a successor with the
+                // same name.
                 ObjectWrite::Delete(_) => {
                     body["preconditions"]["uid"] = object["metadata"]["uid"].clone()
                 }
@@ -216,7 +218,8 @@ impl<'a> Player<'a> {
                 }
         };
         self.until(&[namespace], async || {
-            // If the mirror can answer the query, wait until it agrees before asking the server.
+            // If the mirror can evaluate the query, wait until it matches before querying the
+            // server.
             if kind.is_namespaced
                 && !which.contains([',', '!'])
                 && let Some(copy) = self.mirror.namespaces().get(namespace)
@@ -228,7 +231,7 @@ impl<'a> Player<'a> {
         .await
     }
 
-    /// Looks again after each change in these namespaces, until the look succeeds.
+    /// Repeats a check after each change in these namespaces, until it succeeds.
     async fn until(&self, namespaces: &[&str], look: impl AsyncFn() -> Result<()>) -> Result<()> {
         let began = Instant::now();
         loop {
@@ -244,7 +247,7 @@ impl<'a> Player<'a> {
         }
     }
 
-    /// Sends a request, again while the server cannot reach its store.
+    /// Sends a request, and retries while the server cannot reach its store.
     async fn ask(&self, method: &str, path: &str, media: &str, body: &str) -> Result<(u16, Value)> {
         let mut is_repeated = false;
         pause::until(path, self.patience, async || {
@@ -263,7 +266,7 @@ impl<'a> Player<'a> {
     }
 }
 
-/// The Status with which the server refused a write.
+/// The Status with which the server rejected a write.
 #[derive(Debug, thiserror::Error)]
 #[error("refused: {}", text(&.0["message"]))]
 struct RefusedWrite(Value);

@@ -1,8 +1,8 @@
-//! Writes random scenarios: a workload with a Service and a budget is scaled, rolled, robbed of
-//! pods, owners and nodes, and run into a quota.
+//! Generates random scenarios. A workload with a Service and a PodDisruptionBudget is scaled and
+//! rolled out, loses pods, owners and nodes, and hits a quota.
 //!
-//! Invariant: each move waits for the state that must follow from it, so that the real controllers
-//! always end in the same state, after the same number of pods.
+//! Invariant: each action waits for the state that must result from it, so that the upstream
+//! controllers always end in the same state, after creating the same number of pods.
 
 use rand::{Rng, SeedableRng};
 use rand_chacha::ChaCha8Rng;
@@ -10,12 +10,12 @@ use serde_json::{Value, json};
 
 const KINDS: &[&str] =
     &["deployment", "deployment", "statefulset", "replicaset", "replicationcontroller"];
-/// One scenario in so many has nodes of its own, and breaks them.
+/// One in this many scenarios has its own nodes and breaks them.
 const WITH_NODES: u64 = 8;
 const FILL_QUOTA: &str = "fill a quota";
 const READY: &str = "status.conditions[Ready].status=True !metadata.deletionTimestamp";
 
-/// The text of one scenario.
+/// Returns the text of one random scenario.
 pub(super) fn scenario(seed: u64, number: u64) -> String {
     let mut random = ChaCha8Rng::seed_from_u64(seed);
     random.set_stream(number);
@@ -36,8 +36,8 @@ pub(super) fn scenario(seed: u64, number: u64) -> String {
             0 | 1 if matches!(kind, "deployment" | "statefulset") => builder.roll(),
             2 => builder.delete_pods(),
             3 => builder.delete_owner(),
-            // Once only: after 25 events of one object, recorders drop them, and how many refusals
-            // are recorded depends on timing.
+            // Fill the quota only once: recorders drop events after 25 for one object, and the
+            // number of recorded rejections depends on timing.
             4 if !moves.contains(&FILL_QUOTA) => builder.fill_quota(),
             5 => builder.run_job(turn),
             _ => builder.scale(),
@@ -47,13 +47,13 @@ pub(super) fn scenario(seed: u64, number: u64) -> String {
     format!("== #{number}, {kind}: {}\n{}", moves.join(", "), builder.lines.join("\n"))
 }
 
-/// A scenario so far, and the state in which it leaves its workload.
+/// A scenario under construction, and the state in which it leaves its workload.
 struct ScenarioBuilder {
     random: ChaCha8Rng,
     kind: &'static str,
     replicas: u32,
     version: u32,
-    /// The number of the one node that works, where it has its own.
+    /// The number of the only healthy node, in a scenario with its own nodes.
     node: u32,
     lines: Vec<String>,
 }
@@ -139,12 +139,12 @@ impl ScenarioBuilder {
     }
 
     fn roll(&mut self) -> &'static str {
-        // Of three versions, so that some rolls go back to an old one.
+        // Choose among three versions, so that some rollouts return to an old version.
         self.version = (self.version + self.random.random_range(0..2)) % 3 + 1;
         let mut spec = json!({"template": self.template()});
         if self.kind == "deployment" {
-            // Without the pause, the real controller keeps the old set's name in the condition
-            // whenever none of its passes sees the roll under way.
+            // Without the pause, the upstream controller keeps the old ReplicaSet's name in the
+            // condition whenever none of its syncs sees the rollout in progress.
             self.add("patch deployment web {spec: {paused: true}}");
             self.add("wait deployment web status.conditions[Progressing].reason=DeploymentPaused");
             spec["paused"] = false.into();
@@ -177,14 +177,16 @@ impl ScenarioBuilder {
         let (before, most) = (self.replicas, self.replicas + 1);
         self.add(format!("create quota few {{spec: {{hard: {{pods: '{most}'}}}}}}"));
         self.add(format!("wait quota few status.used.pods={before}"));
-        // Order: of two pods that are created at once, either could get the last place.
+        // Order: fill the quota first. If two pods were created at once, either could get the last
+        // slot.
         self.set_replicas(most);
         self.settle();
         self.set_replicas(most + 1);
         self.add(format!("wait {most} pod app=web {READY}\nevent FailedCreate exceeded quota"));
         self.touch_pods();
         self.add("compare");
-        // Order: without the quota, a retry could still create the pod that is one too many.
+        // Order: scale down before deleting the quota. Otherwise a retry could still create the
+        // extra pod.
         self.set_replicas(most);
         self.settle();
         self.touch_pods();
@@ -192,7 +194,8 @@ impl ScenarioBuilder {
         FILL_QUOTA
     }
 
-    /// A budget sees a new number of replicas only when a pod changes or its controller restarts.
+    /// Touches the pods, because a PodDisruptionBudget notices a new replica count only when a pod
+    /// changes or its controller restarts.
     fn touch_pods(&mut self) {
         let change = json!({"metadata": {"annotations": {"replicas": self.replicas.to_string()}}});
         self.add(format!("patch pod app=web {change}"));

@@ -4,7 +4,7 @@ use anyhow::{Context, Result, bail, ensure};
 
 use super::path::{FieldPath, FieldTest};
 
-/// A scenario, with its definitions and its namespace filled in.
+/// A parsed scenario, with its definitions and its namespace substituted.
 #[derive(Debug, Clone, Default)]
 pub(super) struct Script {
     pub(super) name: String,
@@ -14,13 +14,14 @@ pub(super) struct Script {
     pub(super) is_undisturbed: bool,
     pub(super) counts_pods: bool,
     pub(super) stays: bool,
-    /// A kind and a path, or `event` or `message` and a reason.
+    /// The differences to ignore: a kind and a field path, or `event` or `message` and an event
+    /// reason.
     pub(super) ignored: Vec<(String, String)>,
-    /// Each with its first line.
+    /// The steps, each with its first source line.
     pub(super) steps: Vec<(String, ScriptStep)>,
 }
 
-/// One step.
+/// One step of a scenario.
 #[derive(Debug, Clone)]
 pub(super) enum ScriptStep {
     Write { kind: String, which: String, write: ObjectWrite, is_refused: bool },
@@ -30,17 +31,17 @@ pub(super) enum ScriptStep {
     Compare,
 }
 
-/// What a step does to an object.
+/// The write that a step performs on an object.
 #[derive(Debug, Clone)]
 pub(super) enum ObjectWrite {
     Create(String),
     Patch(String),
-    /// With these DeleteOptions.
+    /// Deletes the object with these DeleteOptions.
     Delete(&'static str),
     Evict,
 }
 
-/// What a `wait` waits for.
+/// The condition that a `wait` step waits for.
 #[derive(Debug, Clone)]
 pub(super) struct Expectation {
     pub(super) count: Option<usize>,
@@ -49,10 +50,10 @@ pub(super) struct Expectation {
     pub(super) tests: Vec<FieldTest>,
 }
 
-/// The DeleteOptions that leave no grace period.
+/// The DeleteOptions for deletion without a grace period.
 pub(super) const AT_ONCE: &str = r#"{"gracePeriodSeconds":0,"propagationPolicy":"Background"}"#;
 
-/// Adds the scenarios of a text to those that were read before.
+/// Parses the scenarios in a text and appends them to `scripts`.
 pub(super) fn read(area: &str, text: &str, scripts: &mut Vec<Script>) -> Result<()> {
     let mut definitions: Vec<(String, String)> = Vec::new();
     let mut of_file = Script::default();
@@ -84,7 +85,8 @@ pub(super) fn read(area: &str, text: &str, scripts: &mut Vec<Script>) -> Result<
     Ok(())
 }
 
-/// Lines with their indented continuations, by the number of the first.
+/// Splits a text into statements, each a line with its indented continuation lines, and returns
+/// them with their line numbers.
 fn statements(text: &str) -> Vec<(usize, String)> {
     let mut statements: Vec<(usize, String)> = Vec::new();
     for (number, line) in (1..).zip(text.lines()) {
@@ -108,7 +110,7 @@ fn substitute(text: &str, name: &str, value: &str) -> String {
     result
 }
 
-/// The first word, and the rest with its indentation if it starts on a new line.
+/// Splits off the first word. The rest keeps its indentation if it starts on a new line.
 fn word(text: &str) -> (&str, &str) {
     let text = text.trim_start();
     let (first, rest) = text.split_at(text.find(char::is_whitespace).unwrap_or(text.len()));
@@ -181,7 +183,7 @@ fn delete_options(word: &str) -> Result<&'static str> {
 }
 
 impl Expectation {
-    /// Reads what follows `wait`.
+    /// Parses the arguments of a `wait` step.
     pub(super) fn parse(text: &str) -> Result<Self> {
         let mut is_quoted = false;
         let words = text.split(|c: char| {
@@ -199,7 +201,7 @@ impl Expectation {
     }
 }
 
-/// The first `${KIND NAME PATH}` of a body: its whole text, and the three parts.
+/// Finds the first `${KIND NAME PATH}` in a body, and returns its whole text and its three parts.
 pub(super) fn reference(body: &str) -> Option<(&str, &str, &str, FieldPath)> {
     body.match_indices("${").find_map(|(at, _)| {
         let whole = &body[at..=at + body[at..].find('}')?];

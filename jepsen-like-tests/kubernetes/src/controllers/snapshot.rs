@@ -1,4 +1,5 @@
-//! The objects and events of a scenario on one side in comparable form, and how two sides differ.
+//! Converts the objects and events of a scenario into a comparable form, and lists the differences
+//! between two sides.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
@@ -13,17 +14,18 @@ use super::path::FieldPath;
 /// The values of one object by their paths.
 type FlatObject = BTreeMap<String, String>;
 
-/// What is compared.
+/// The state of one side in comparable form.
 #[derive(Debug, Default, PartialEq, Eq)]
 pub(super) struct ClusterState {
-    /// By kind and masked name, which several may share.
+    /// The objects by kind and masked name. Several objects may have the same masked name.
     objects: BTreeMap<String, Vec<FlatObject>>,
-    /// One line for each event, and for whatever else both sides must have.
+    /// One line for each event, and for any other fact that both sides must share.
     pub(super) facts: BTreeSet<String>,
 }
 
 impl ClusterState {
-    /// `ignored` has kinds with paths, and `event` or `message` with reasons.
+    /// Builds the comparable state from objects and events. `ignored` lists kinds with field paths,
+    /// and `event` or `message` with event reasons.
     pub(super) fn of(objects: Vec<Value>, ignored: &[(&str, &str)], hides_nodes: bool) -> Self {
         let (events, objects): (Vec<_>, Vec<_>) =
             objects.into_iter().partition(|it| it["kind"] == "Event");
@@ -52,7 +54,7 @@ impl ClusterState {
         state
     }
 
-    /// One line for each difference from the real side.
+    /// Returns one line for each difference from the upstream side.
     pub(super) fn differences(&self, real: &Self) -> BTreeSet<String> {
         let mut lines = BTreeSet::new();
         lines.extend(real.facts.difference(&self.facts).map(|it| format!("{it}: only real")));

@@ -1,8 +1,8 @@
-//! Starts a cluster for scenarios: our API server, simulated nodes in a process of their own, and
-//! the real controllers or ours.
+//! Starts a cluster for scenarios: Engram's API server, simulated nodes in a separate process, and
+//! either the upstream controllers or Engram's.
 //!
-//! Invariant: both kinds of controllers get the same settings. Ours work with their own service
-//! accounts, so a missing right shows as a difference.
+//! Invariant: both kinds of controllers get the same settings. Engram's use their own service
+//! accounts, so a missing permission shows up as a difference.
 
 use std::path::Path;
 use std::sync::LazyLock;
@@ -21,10 +21,11 @@ pub(super) const API_FLAGS: &[&str] = &[
     WITH_WEBHOOKS,
 ];
 
-/// The real programs serve no pages here, and do not hold their requests back.
+/// The flags for the upstream components, which disable their HTTPS endpoints and raise their
+/// client rate limits.
 const REAL_FLAGS: &[&str] = &["--secure-port=0", "--kube-api-qps=2000", "--kube-api-burst=4000"];
 
-/// Shorter times than usual, so that a scenario takes seconds.
+/// Controller settings with shorter intervals than the defaults, so that a scenario takes seconds.
 const SETTINGS: &[&str] = &[
     "--node-monitor-period=1s",
     "--node-monitor-grace-period=20s",
@@ -46,7 +47,7 @@ static ROOT_CA: LazyLock<String> = LazyLock::new(|| {
     params.self_signed(&key).expect("the defaults are valid").pem()
 });
 
-/// The flags of the controllers in scenarios.
+/// Writes the controllers' configuration files and returns their flags for scenarios.
 pub(super) async fn settings(side: &Side, who: Api) -> Result<Vec<String>> {
     let config = std::fs::read_to_string(Path::new(super::FOLDER).join("scheduler-config.yaml"))?
         .replace("$KUBECONFIG", &side.kubeconfig.to_string_lossy())
@@ -65,14 +66,14 @@ pub(super) async fn settings(side: &Side, who: Api) -> Result<Vec<String>> {
     Ok(flags)
 }
 
-/// Starts the process of the simulated nodes, with so many that it registers itself.
+/// Starts the process that simulates nodes. It registers `count` nodes itself.
 pub(super) fn start_nodes(programs: &Programs, side: &mut Side, count: usize) -> Result<()> {
     let count = format!("--sim-nodes={count}");
     let flags = ["--controllers=simulated-nodes", "--leader-elect=false", &count];
     side.start_our_controllers(programs, &flags)
 }
 
-/// Starts all controllers and the scheduler, without an election unless `flags` ask for one.
+/// Starts all controllers and the scheduler, without leader election unless `flags` enable it.
 pub(super) fn start_controllers(
     programs: &Programs,
     side: &Side,
@@ -93,7 +94,7 @@ pub(super) fn start_controllers(
     ])
 }
 
-/// Starts a scheduler alone.
+/// Starts only a scheduler.
 pub(super) fn start_scheduler(
     programs: &Programs,
     side: &Side,

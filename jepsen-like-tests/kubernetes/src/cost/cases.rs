@@ -18,7 +18,7 @@ use crate::fields::request::{JsonRequest, ObjectName};
 /// with them. Each line has a target and two of its fields.
 const PAIRS: &str = include_str!("pairs.txt");
 
-/// How a request carries its object.
+/// The encoding or patch type in which a request carries its object.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum RequestForm {
     Json,
@@ -48,7 +48,7 @@ impl RequestForm {
 
 /// A request in which one or two fields grow.
 pub(super) struct CostCase<'a> {
-    /// *Shape*: one or two paths of the same target.
+    /// The fields that grow. *Shape*: one or two paths of the same target.
     pub(super) paths: Vec<&'a FieldPath>,
     variant: ItemVariant,
     pub(super) form: RequestForm,
@@ -185,12 +185,13 @@ impl CostCase<'_> {
     }
 }
 
-/// Returns a patch that sets the field, and then swaps the first items of a list again and again.
+/// Returns a JSON patch that sets the field and then repeatedly swaps the first two items of the
+/// list.
 fn json_patch(object: &Value, pointer: &str) -> Value {
     let root = pointer.split('/').nth(1).unwrap_or_default();
     let mut patch = vec![json!({"op": "add", "path": format!("/{root}"), "value": object[root]})];
     if let Some(items) = object.pointer(pointer).and_then(Value::as_array) {
-        // The server accepts 10,000 operations.
+        // The server accepts at most 10,000 operations in a JSON patch.
         let first = format!("{pointer}/0");
         let rotate = json!({"op": "move", "from": format!("{pointer}/1"), "path": first});
         patch.extend(std::iter::repeat_n(rotate, (items.len() / 150).min(9_999)));

@@ -1,4 +1,5 @@
-//! Measures what large requests cost the API server, at one and ten times a size.
+//! Measures the CPU time and memory that large requests cost the API server, at a given size and at
+//! a tenth of it.
 //!
 //! Invariant: a case fails only if it also fails on a newly started server, so that neither noise
 //! nor memory kept from earlier requests causes a failure. Must not know: how the server works.
@@ -19,18 +20,19 @@ use crate::sides::Api;
 use cases::CostCase;
 use server::{MeasuredServer, RequestCost};
 
-/// A request may take more than this only if it also does on kube-apiserver.
+/// The cost budget of a request. A request may exceed it only if it also does on kube-apiserver.
 const BUDGET: RequestCost = RequestCost { cpu_ms: 1_000, memory_mib: 256 };
 /// A request is abandoned at this cost.
 const CEILING: RequestCost = RequestCost { cpu_ms: 10_000, memory_mib: 2_048 };
-/// Ten times the size may cost so many times as much. Quadratic growth gives 100.
+/// The maximum factor by which the cost may grow for ten times the size. Quadratic growth
+/// gives 100.
 const GROWTH_MAX: u64 = 30;
-/// Smaller costs cannot be measured, and count as this much.
+/// The smallest measurable cost. Smaller costs are rounded up to it.
 const RESOLUTION: RequestCost = RequestCost { cpu_ms: 20, memory_mib: 8 };
 /// A server that keeps more memory than this is replaced, because it would distort the next case.
 const RETAINED_MIB_MAX: u64 = 128;
 
-/// The flags of `cost`.
+/// The flags of the `cost` subcommand.
 #[derive(Debug, clap::Args)]
 pub struct CostFlags {
     /// The size of the larger request. The API server accepts 3,145,728 bytes.
@@ -40,16 +42,16 @@ pub struct CostFlags {
     /// `*` matches any text. The flag can be repeated.
     #[arg(long)]
     only: Vec<String>,
-    /// Take only one part of the cases, such as `2/3`.
+    /// Run only one shard of the cases, such as `2/3`.
     #[arg(long, default_value = "1/1")]
     shard: Shard,
-    /// Measure only so many of the cases, chosen at random.
+    /// Measure only this many cases, chosen at random.
     #[arg(long)]
     sample: Option<usize>,
-    /// The seed of that choice.
+    /// Seed for choosing the cases of `--sample`.
     #[arg(long, default_value_t = 1)]
     seed: u64,
-    /// Check the growth but not the limits, as for a binary that is not optimised.
+    /// Check only how the cost grows, not the absolute limits. Use this for an unoptimized binary.
     #[arg(long)]
     growth_only: bool,
     /// Print the cost of every case.
@@ -61,7 +63,7 @@ pub struct CostFlags {
 struct CaseCosts {
     small: RequestCost,
     large: RequestCost,
-    /// The status of the larger request; none if it was abandoned.
+    /// The status code of the larger request, or `None` if it was abandoned.
     status: Option<u16>,
 }
 
@@ -183,7 +185,8 @@ impl RequestCost {
     }
 }
 
-/// Returns the most that a request may cost if a tenth of it costs `small`.
+/// Returns the maximum cost of a request, given that a request of a tenth of its size costs
+/// `small`.
 fn linear_limit(small: RequestCost) -> RequestCost {
     RequestCost {
         cpu_ms: small.cpu_ms.max(RESOLUTION.cpu_ms) * GROWTH_MAX,

@@ -1,6 +1,6 @@
 //! Measures the CPU time and memory that an API server spends on one request.
 //!
-//! Invariant: the figures come from the kernel's accounts of the server's process, so other
+//! Invariant: the figures come from the kernel's accounting for the server's process, so other
 //! programs on the machine hardly change them. Must not know: which figures are acceptable.
 
 use std::time::Duration;
@@ -22,7 +22,7 @@ const TICK_MS: u64 = 10;
 const IDLE_INTERVAL: Duration = Duration::from_millis(30);
 const IDLE_CHECKS_MAX: usize = 300;
 
-/// The resources that a request took, or may take.
+/// The CPU time and memory that a request used, or a limit on them.
 #[derive(Clone, Copy, Default)]
 pub(super) struct RequestCost {
     pub(super) cpu_ms: u64,
@@ -36,7 +36,7 @@ impl std::fmt::Display for RequestCost {
     }
 }
 
-/// An API server on a store of its own.
+/// An API server under measurement, with its own store.
 pub(super) struct MeasuredServer {
     side: Side,
     idle_mib: u64,
@@ -48,7 +48,8 @@ impl MeasuredServer {
     pub(super) async fn start(programs: &Programs, api: Api) -> Result<Self> {
         let folder = tempfile::tempdir()?;
         let store = if api == Api::Real { Store::Etcd } else { Store::Engram };
-        // The address is only published. Without it, a machine needs a network for this suite.
+        // The address is only advertised, never dialed. Without this flag, the suite would need a
+        // machine with a network.
         let flags = ["--advertise-address=192.0.2.1"];
         let side = Side::start(programs, folder.path(), "server", api, store, &flags).await?;
         request::create_fixtures(&side.client).await?;
@@ -74,7 +75,7 @@ impl MeasuredServer {
         let existing = self.create_existing(case, count, &name).await?;
         let request = case.request(count, existing.as_deref().unwrap_or_default(), &name)?;
         let cpu_before_ms = self.wait_until_idle().await?;
-        // This resets the peak of the resident memory.
+        // Writing 5 to `clear_refs` resets the peak resident memory.
         std::fs::write(self.proc_file("clear_refs"), "5")?;
         let cost = || -> Result<RequestCost> {
             let memory_mib = self.memory_mib("VmHWM:")?.saturating_sub(self.idle_mib);
@@ -116,8 +117,9 @@ impl MeasuredServer {
         if target.subresource.is_empty() && !case.form.is_patch() {
             return Ok(None);
         }
-        // A patch is merged with a long list if the server stores one. The store's limit is half
-        // that of a request, and the field managers repeat each key.
+        // Give a patch a long list to merge with, if the server can store one. The list is shorter
+        // than in the request, because the store's size limit is half that of a request and
+        // `managedFields` repeats each key.
         let long = (target.subresource.is_empty() && case.form.is_patch()).then_some(count / 30);
         let examples = long.into_iter().chain([0]).map(|count| case.existing_object(count, name));
         // Some examples are not valid, for instance because a feature gate forbids their field.

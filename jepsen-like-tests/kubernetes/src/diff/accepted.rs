@@ -11,13 +11,14 @@ use super::report::Difference;
 /// A difference that does not fail a suite. In the patterns, `*` matches any text.
 #[derive(Debug)]
 pub struct AcceptedDifference {
-    /// Method and resource, such as `PUT deployments/status`.
+    /// A pattern for the method and resource, such as `PUT deployments/status`.
     pub asked: &'static str,
     /// A text that the request must contain; may be empty.
     pub request: &'static str,
-    /// Places in the response. Each must match on its own to count as used.
+    /// Patterns for the locations in the response. Each must match some difference to count as
+    /// used.
     pub places: &'static [&'static str],
-    /// The values that the two servers may have there.
+    /// The values that the two servers may have at these locations.
     pub values: AcceptedValues,
     /// When the difference occurs.
     pub occurs: Occurrence,
@@ -25,7 +26,7 @@ pub struct AcceptedDifference {
     pub reason: &'static str,
 }
 
-/// The values that a row accepts.
+/// The pairs of values that an accepted difference allows.
 #[derive(Debug, Clone, Copy)]
 pub enum AcceptedValues {
     /// Two strings, which match the patterns for kube-apiserver and for Engram.
@@ -46,11 +47,11 @@ pub enum AcceptedValues {
 /// When an accepted difference occurs.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Occurrence {
-    /// In the scripted cases of every unfiltered run of `diff`.
+    /// The difference occurs in the scripted cases of every unfiltered run of `diff`.
     InDiff,
-    /// In every unfiltered run of `bad-input`.
+    /// The difference occurs in every unfiltered run of `bad-input`.
     InBadInput,
-    /// In some runs only, because of a race in kube-apiserver.
+    /// The difference occurs only in some runs, because of a race in kube-apiserver.
     Race,
 }
 

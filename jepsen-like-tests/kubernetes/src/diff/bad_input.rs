@@ -1,9 +1,10 @@
-//! Bad input: each case is one scenario, asked of both sides, and followed by a read of the object
-//! that it was aimed at.
+//! The bad-input cases. Each case is a scenario that is sent to both sides, followed by a read of
+//! the targeted object.
 //!
-//! Invariant: the object is the same afterwards: its resourceVersion has the label of its creation.
+//! Invariant: the object is unchanged afterwards: its resourceVersion still has the label from its
+//! creation.
 //!
-//! Must not know: how the cases are held.
+//! Must not know: how the cases are run.
 
 use anyhow::Result;
 use bytes::Bytes;
@@ -15,7 +16,8 @@ use super::steps::{APPLY, JSON, JSON_PATCH, MERGE, Scenario};
 const NAMESPACE: &str = "bad-input";
 const PROTOBUF: &str = "application/vnd.kubernetes.protobuf";
 
-/// What is there before the cases: a namespace, a ConfigMap, a Deployment.
+/// Returns the scenario that creates the objects for the cases: a namespace, a ConfigMap and a
+/// Deployment.
 #[must_use]
 pub fn preparation() -> Scenario {
     let mut to = Scenario::new("preparation");
@@ -44,7 +46,7 @@ fn map(name: &str) -> Value {
     json!({"apiVersion": "v1", "kind": "ConfigMap", "metadata": {"name": name}, "data": {"k": "v"}})
 }
 
-/// Every case.
+/// Returns all bad-input cases.
 ///
 /// *Errors*: the file of cases does not parse.
 pub fn cases() -> Result<Vec<Scenario>> {
@@ -60,7 +62,7 @@ pub fn cases() -> Result<Vec<Scenario>> {
     Ok(cases)
 }
 
-/// The same body given as a POST and as a PUT.
+/// Returns a scenario that sends the same body as a POST and as a PUT.
 fn body(name: &str, content_type: &'static str, body: impl Into<Bytes>) -> Scenario {
     let body = body.into();
     let mut scenario = Scenario::new(name);
@@ -69,7 +71,7 @@ fn body(name: &str, content_type: &'static str, body: impl Into<Bytes>) -> Scena
     scenario
 }
 
-/// What no text file holds.
+/// Returns the cases with binary bodies, which cannot be written in the text file of cases.
 fn bytes() -> Vec<Scenario> {
     let control = "{\"apiVersion\":\"v1\",\"kind\":\"ConfigMap\",\"data\":{\"a\":\"\u{1}\"}}";
     let cut = [b"k8s\0".to_vec(), vec![10, 200, 1, 10]].concat();
@@ -86,7 +88,7 @@ fn bytes() -> Vec<Scenario> {
     ]
 }
 
-/// What grows when it is read, and what is large already.
+/// Returns the cases with deeply nested or oversized bodies.
 fn bombs() -> Vec<Scenario> {
     let deep = |open: &str, close: &str| {
         let mut object = map("z").to_string();
@@ -110,7 +112,8 @@ fn bombs() -> Vec<Scenario> {
     ]
 }
 
-/// An object that fits into the store only without its `managedFields`, written in every way.
+/// Returns a scenario that writes, with every method, an object that fits into the store only
+/// without its `managedFields`.
 pub(super) fn too_large_with_owners() -> Scenario {
     let mut to = Scenario::new("too large with owners");
     let mut large = map("large");
@@ -152,7 +155,7 @@ fn patches() -> Vec<Scenario> {
     ]
 }
 
-/// A protobuf body of a kind: the envelope of `runtime.Unknown`.
+/// Wraps raw bytes in the protobuf envelope `runtime.Unknown` for a kind.
 fn envelope(version: &str, kind: &str, raw: &[u8]) -> Vec<u8> {
     let field = |tag: u8, bytes: &[u8]| {
         let length = u8::try_from(bytes.len()).expect("short fields");

@@ -1,4 +1,4 @@
-//! Two values side by side: where they differ, and how.
+//! Compares two JSON values and reports where and how they differ.
 //!
 //! Invariant: arrays whose elements have names are matched by name, so that a missing element is
 //! reported as missing and does not shift the rest.
@@ -9,18 +9,18 @@ use std::collections::BTreeMap;
 
 use serde_json::Value;
 
-/// One place where two values differ.
+/// A location at which two values differ.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ValueDifference {
     /// The JSON path, with `[]` for every index.
     pub path: String,
-    /// The real one's value there, if there is one.
+    /// kube-apiserver's value at the path, if there is one.
     pub theirs: Option<Value>,
-    /// Ours.
+    /// Engram's value at the path, if there is one.
     pub ours: Option<Value>,
 }
 
-/// Every place where two values differ.
+/// Returns every location at which two values differ.
 #[must_use]
 pub fn compare(theirs: &Value, ours: &Value) -> Vec<ValueDifference> {
     let mut places = Vec::new();
@@ -96,7 +96,7 @@ fn arrays(path: &str, theirs: &[Value], ours: &[Value], places: &mut Vec<ValueDi
     }
 }
 
-/// Where a Table in a watch has its object's version.
+/// The location of the object's resourceVersion in a Table in a watch event.
 const ROW_VERSION: &str = "/rows/0/object/metadata/resourceVersion";
 
 fn names(items: &[Value]) -> impl Iterator<Item = String> {
@@ -105,12 +105,13 @@ fn names(items: &[Value]) -> impl Iterator<Item = String> {
 
 fn name(item: &Value) -> Option<String> {
     if let (Some(kind), Some(object)) = (item.get("type"), item.get("object")) {
-        // A watch event: an object has several, each of another version.
+        // An object can have several watch events, so an event's name includes the resourceVersion.
         let version = object.pointer("/metadata/resourceVersion").or(object.pointer(ROW_VERSION))?;
         let row = object.pointer("/rows/0").unwrap_or(object);
         return Some(format!("{} {} {}", kind.as_str()?, name(row)?, version.as_str()?));
     }
-    // A Table's row names its object, a discovery document its group and version.
+    // A Table row is identified by its object's name, and a discovery entry by its group and
+    // version.
     let metadata = [item.pointer("/metadata"), item.pointer("/object/metadata"), Some(item)];
     let metadata = metadata.into_iter().flatten().find(|it| it.get("name").is_some());
     let Some(metadata) = metadata else {
@@ -120,7 +121,7 @@ fn name(item: &Value) -> Option<String> {
     Some(format!("{namespace}/{}", metadata.get("name")?.as_str()?))
 }
 
-/// The elements by name, when each has one of its own.
+/// Returns the elements by name, if each has a unique name.
 fn by_name(items: &[Value]) -> Option<BTreeMap<String, &Value>> {
     let named: BTreeMap<_, _> =
         items.iter().map(|item| Some((name(item)?, item))).collect::<Option<_>>()?;

@@ -1,10 +1,11 @@
 //! Runs a conversation: sends the same request to both sides at the same time and compares the
-//! answers.
+//! responses.
 //!
 //! Invariant: once the sides have diverged on an object (one accepted a write that the other
-//! refused), later differences in that object are counted separately: they show nothing new.
+//! rejected), later differences in that object are counted separately, because they show nothing
+//! new.
 //!
-//! Must not know: what is worth asking.
+//! Must not know: which requests are worth sending.
 
 use std::collections::HashSet;
 use std::time::{Duration, Instant, SystemTime};
@@ -24,10 +25,10 @@ use crate::client::{ApiAnswer, Client, WatchStream};
 use crate::pause;
 use crate::webhook_server::{WebhookIdentity, WebhookServer};
 
-/// The end of each second in which no write is sent.
+/// The length of the interval at the end of each second during which no write is sent.
 const SECOND_MARGIN_MILLIS: u32 = 100;
 
-/// Headers that clients act on.
+/// The response headers whose values are compared, because clients act on them.
 pub(crate) const HEADERS: &[&str] = &[
     "content-type",
     "warning",
@@ -39,12 +40,12 @@ pub(crate) const HEADERS: &[&str] = &[
     "x-content-type-options",
     "content-encoding",
 ];
-/// Headers whose value is each server's own: compared is whether they are there.
+/// The headers whose values are specific to each server. Only their presence is compared.
 pub(crate) const PRESENT: &[&str] = &["etag", "audit-id", "x-kubernetes-pf-flowschema-uid"];
-/// The object that kube-apiserver makes last, some time after it is ready.
+/// The object that kube-apiserver creates last, some time after it is ready.
 const MADE_LATE: &str = "/api/v1/namespaces/kube-system/configmaps/\
     kube-apiserver-legacy-service-account-token-tracking";
-/// Where the servers' own objects are.
+/// The collections that contain objects which the servers create themselves.
 const MADE_BY_SERVERS: &[&str] = &[
     "/api/v1/namespaces",
     "/api/v1/services",
@@ -59,24 +60,26 @@ const MADE_BY_SERVERS: &[&str] = &[
     "/apis/rbac.authorization.k8s.io/v1/clusterroles",
     "/apis/rbac.authorization.k8s.io/v1/clusterrolebindings",
 ];
-/// What a bookmark has that ends the initial events; others may have annotations too.
+/// The annotation of the bookmark that ends the initial events. Other bookmarks may have other
+/// annotations.
 const ENDS_INITIAL_EVENTS: &str = "/object/metadata/annotations/k8s.io~1initial-events-end";
-/// A watch that says nothing for so long is done.
+/// A watch counts as finished when it has delivered nothing for this long.
 const QUIET: Duration = Duration::from_millis(250);
-/// How long the sides have to say the same on their watches.
+/// The timeout for both sides to deliver the same watch events.
 const WATCH_PATIENCE: Duration = Duration::from_secs(10);
-/// How long they have for what they do by themselves.
+/// The timeout for background work of the servers.
 const WAIT_PATIENCE: Duration = Duration::from_secs(30);
 
-/// A conversation with two sides.
+/// A session that sends the same requests to kube-apiserver and Engram and compares their
+/// responses.
 #[derive(Debug)]
 pub struct Conversation<'a> {
     pub(super) sides: [Speaker<'a>; 2],
-    /// What was found.
+    /// The differences found so far.
     pub report: DiffReport,
-    /// How many requests were held.
+    /// The number of requests and other steps that were run.
     pub requests: u64,
-    /// How many watch events were compared.
+    /// The number of watch events that were compared.
     pub events: u64,
     parted: HashSet<String>,
 }
@@ -92,7 +95,7 @@ pub(super) struct Speaker<'a> {
 }
 
 impl<'a> Conversation<'a> {
-    /// With the real one first.
+    /// Creates a conversation from the clients of kube-apiserver and Engram, in that order.
     #[must_use]
     pub fn new(theirs: &'a Client, ours: &'a Client) -> Self {
         let speaker = |client: &'a Client| Speaker {
@@ -111,9 +114,9 @@ impl<'a> Conversation<'a> {
         }
     }
 
-    /// The same, in which webhooks can take part.
+    /// Creates a conversation with a webhook server for each side.
     ///
-    /// *Errors*: there is no port for them.
+    /// *Errors*: no port is available for the webhook servers.
     pub async fn with_webhooks(theirs: &'a Client, ours: &'a Client) -> Result<Self> {
         let mut held = Self::new(theirs, ours);
         let identity = WebhookIdentity::new()?;
@@ -126,12 +129,13 @@ impl<'a> Conversation<'a> {
         Ok(held)
     }
 
-    /// Lets a placeholder stand for the same text on both sides.
+    /// Defines a placeholder with the same text on both sides.
     pub fn give(&mut self, name: &'static str, text: &str) {
         self.sides.iter_mut().for_each(|side| side.memory.give(name, text.to_owned()));
     }
 
-    /// Takes in what the servers made by themselves: in what order they did so is their own.
+    /// Records the objects that the servers created themselves, because each server creates them in
+    /// its own order.
     pub async fn begin(&mut self) -> Result<()> {
         self.wait(200, "", MADE_LATE).await?;
         for side in &mut self.sides {
@@ -144,9 +148,9 @@ impl<'a> Conversation<'a> {
         Ok(())
     }
 
-    /// Holds a scenario.
+    /// Runs a scenario.
     ///
-    /// *Errors*: a server gave no answer at all.
+    /// *Errors*: a server did not respond at all.
     pub async fn hold(&mut self, scenario: &Scenario) -> Result<()> {
         // A scenario that failed may have left watches open.
         self.sides.iter_mut().for_each(|side| side.streams.clear());
@@ -213,7 +217,8 @@ impl<'a> Conversation<'a> {
         if status_a.is_success() != status_b.is_success() && writes {
             self.parted.insert(object);
         }
-        // What one refuses and the other does not has nothing else in common.
+        // If only one side rejected the request, report that as a single difference, because the
+        // rest cannot be compared.
         let apart = status_a.is_success() != status_b.is_success();
         let found = if apart { vec![parted(&views)] } else { found };
         for place in found {
@@ -239,9 +244,9 @@ impl<'a> Conversation<'a> {
         Ok(())
     }
 
-    /// Asks until both sides answer so.
+    /// Polls until both sides respond with the given status and text.
     ///
-    /// *Errors*: one does not in time.
+    /// *Errors*: a side does not do so in time.
     async fn wait(&self, status: u16, text: &str, target: &str) -> Result<()> {
         let deadline = Instant::now() + WAIT_PATIENCE;
         for side in &self.sides {
@@ -260,7 +265,7 @@ impl<'a> Conversation<'a> {
         Ok(())
     }
 
-    /// Waits for a condition of an object, unless a side refused to make it.
+    /// Waits until an object has a condition, unless a side rejected its creation.
     async fn settle(&self, condition: &str, target: &str) -> Result<()> {
         for side in &self.sides {
             if side.client.ask("GET", target, &[], Bytes::new()).await?.status != 200 {
@@ -270,7 +275,8 @@ impl<'a> Conversation<'a> {
         self.wait(200, &format!("\"type\":\"{condition}\""), target).await
     }
 
-    /// Waits until the streams agree in number and are quiet, and compares them.
+    /// Waits until the watches of both sides have the same number of events and are idle, then
+    /// compares them.
     async fn close(&mut self, scenario: &str) -> Result<()> {
         self.quiet().await;
         let [theirs, ours] = &mut self.sides;
@@ -328,7 +334,7 @@ async fn await_shared_second() -> Result<()> {
 }
 
 impl Speaker<'_> {
-    /// The side's webhooks.
+    /// Returns the side's webhook server.
     pub(super) fn webhooks(&self) -> Result<&WebhookServer> {
         self.webhooks.as_ref().context("no webhooks take part in this conversation")
     }
@@ -350,7 +356,7 @@ impl Speaker<'_> {
             .await
     }
 
-    /// What of an answer is compared, as one value.
+    /// Returns the compared parts of a response as one JSON value.
     fn view(&mut self, method: &str, path: &str, answer: &ApiAnswer, step: usize) -> Value {
         let mut headers = json!({});
         for name in HEADERS {
@@ -389,7 +395,7 @@ impl Speaker<'_> {
         body
     }
 
-    /// What of a stream is compared, as one value.
+    /// Returns the compared parts of a watch stream as one JSON value.
     fn view_stream(&mut self, path: &str, stream: &WatchStream, step: usize) -> Value {
         let (lines, ended) = stream.seen();
         let mut events = Vec::new();
@@ -420,7 +426,7 @@ impl Speaker<'_> {
     }
 }
 
-/// The one difference between an answer and a refusal.
+/// Returns the single difference between a successful response and a rejection.
 fn parted(views: &[Value]) -> ValueDifference {
     let [theirs, ours] = [0, 1].map(|side| {
         let message = views[side]["body"]["message"].as_str().unwrap_or_default();
@@ -441,7 +447,7 @@ fn describe(request: &Request) -> String {
     text
 }
 
-/// The path of the object that a request is about: a POST's is named in its body.
+/// Returns the path of the object that a request targets. For a POST, the name comes from the body.
 fn touched(request: &Request, path: &str) -> String {
     if request.method != "POST" {
         return path.to_owned();
@@ -451,7 +457,8 @@ fn touched(request: &Request, path: &str) -> String {
     name.map_or_else(|| format!("{path}/?"), |name| object_path("POST", path, name))
 }
 
-/// Method and resource, without names: `PUT deployments/status`.
+/// Returns the method and resource of a request without object names, such as `PUT
+/// deployments/status`.
 fn asked(method: &str, path: &str) -> String {
     let parts: Vec<&str> = path.split('/').filter(|part| !part.is_empty()).collect();
     let rest = match parts.first() {

@@ -1,51 +1,52 @@
-//! The kinds that the conversations speak of, read from `kinds.yaml`.
+//! The kinds that the differential tests exercise, read from `kinds.yaml`.
 //!
-//! Must not know: how they are spoken of.
+//! Must not know: which requests are sent for them.
 
 use anyhow::{Context, Result};
 use serde::Deserialize;
 use serde_json::Value;
 
-/// One kind.
+/// A kind and its test data.
 #[derive(Debug, Clone, Deserialize)]
 pub struct ComparedKind {
-    /// The first part of its paths: `api/v1` or `apis/<group>/<version>`.
+    /// The prefix of the kind's paths: `api/v1` or `apis/<group>/<version>`.
     pub at: String,
     /// The resource's name.
     pub plural: String,
-    /// Whether it lives in namespaces.
+    /// Whether the kind is namespaced.
     pub namespaced: bool,
-    /// Whether it has a status subresource.
+    /// Whether the kind has a status subresource.
     #[serde(default)]
     pub status: bool,
-    /// Whether it has a scale subresource.
+    /// Whether the kind has a scale subresource.
     #[serde(default)]
     pub scale: bool,
-    /// Whether it came later: it lives, and is not drawn, so that seeds keep what they draw.
+    /// Whether the kind is excluded from random scenarios, so that existing seeds keep generating
+    /// the same requests. It still has a lifecycle scenario.
     #[serde(default)]
     pub later: bool,
-    /// An object of it, without `apiVersion` and name.
+    /// An example object, without `apiVersion` and name.
     object: Value,
-    /// A merge patch that changes it.
+    /// A valid merge patch that changes the example object.
     pub change: Value,
-    /// A merge patch that must be refused, or at least change nothing that is read-only.
+    /// A merge patch that must be rejected, or at least must not change any read-only field.
     pub wrong: Value,
 }
 
 impl ComparedKind {
-    /// The kind's name.
+    /// Returns the kind's name.
     #[must_use]
     pub fn kind(&self) -> &str {
         self.object["kind"].as_str().unwrap_or_default()
     }
 
-    /// `v1`, `apps/v1`.
+    /// Returns the API version, such as `v1` or `apps/v1`.
     #[must_use]
     pub fn api_version(&self) -> &str {
         self.at.split_once('/').map_or("", |(_, version)| version)
     }
 
-    /// The path of its collection in a namespace.
+    /// Returns the path of the kind's collection in a namespace.
     #[must_use]
     pub fn collection(&self, namespace: &str) -> String {
         if self.namespaced {
@@ -54,7 +55,7 @@ impl ComparedKind {
         format!("/{}/{}", self.at, self.plural)
     }
 
-    /// A fresh object with a name and labels.
+    /// Returns a new object of this kind with the given name and labels.
     #[must_use]
     pub fn object(&self, namespace: &str, name: &str, labels: &Value) -> Value {
         let mut object = in_namespace(&self.object, namespace);
@@ -67,7 +68,7 @@ impl ComparedKind {
     }
 }
 
-/// The value with the namespace's name where `{{ns}}` stands.
+/// Returns the value with `{{ns}}` replaced by the namespace's name.
 fn in_namespace(value: &Value, namespace: &str) -> Value {
     match value {
         Value::String(text) => text.replace("{{ns}}", namespace).into(),
@@ -80,7 +81,7 @@ fn in_namespace(value: &Value, namespace: &str) -> Value {
     }
 }
 
-/// All of them, in the file's order.
+/// Returns all kinds, in the order of the file.
 pub fn all() -> Result<Vec<ComparedKind>> {
     serde_saphyr::from_str(include_str!("kinds.yaml")).context("kinds.yaml")
 }

@@ -1,6 +1,6 @@
-//! One kind's life: the same questions for every kind.
+//! The lifecycle scenario of a kind, which sends the same sequence of requests for every kind.
 //!
-//! Must not know: what a kind means; `kinds.yaml` says what is sent.
+//! Must not know: what a kind means; `kinds.yaml` defines the objects that are sent.
 
 use serde_json::{Value, json};
 
@@ -10,19 +10,19 @@ use super::steps::{
     uid_of, version_of,
 };
 
-/// The namespace that a scenario about a kind has for itself.
+/// Returns the dedicated namespace of a kind's lifecycle scenario.
 #[must_use]
 pub fn namespace_of(kind: &ComparedKind) -> String {
     format!("life-{}-{}", kind.plural, kind.kind().len())
 }
 
-/// A scenario's own namespace is its first act.
+/// Adds the request that creates a scenario's namespace, which is its first step.
 pub fn create_namespace(scenario: &mut Scenario, namespace: &str) {
     let body = json!({"apiVersion": "v1", "kind": "Namespace", "metadata": {"name": namespace}});
     scenario.post("/api/v1/namespaces", &body);
 }
 
-/// The life of a kind.
+/// Returns the lifecycle scenario of a kind.
 #[must_use]
 pub fn of(kind: &ComparedKind) -> Scenario {
     let mut scenario = Scenario::new(format!("life of {}.{}", kind.plural, kind.api_version()));
@@ -133,7 +133,7 @@ impl ObjectLifecycle<'_> {
         update["metadata"]["resourceVersion"] = version_of(&self.one).into();
         to.put(format!("{}?dryRun=All", self.one), &update);
         to.put(&self.one, &update);
-        // The same once more changes nothing.
+        // Repeating the same update changes nothing.
         to.put(&self.one, &update);
         update["metadata"].as_object_mut().expect("an object").remove("resourceVersion");
         update["metadata"]["annotations"] = json!({"put": "without a version"});
@@ -260,7 +260,7 @@ impl ObjectLifecycle<'_> {
     }
 }
 
-/// RFC 7386, as far as the changes of `kinds.yaml` need it.
+/// Applies a JSON merge patch. Implements as much of RFC 7386 as the changes in `kinds.yaml` need.
 pub fn merge(into: &mut Value, patch: &Value) {
     let Value::Object(patch) = patch else {
         *into = patch.clone();

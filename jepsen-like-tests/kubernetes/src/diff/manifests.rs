@@ -1,5 +1,5 @@
-//! Objects of one's own, from a file: each is made, read, changed, replaced and deleted on both
-//! sides.
+//! Scenarios for user-supplied objects from a file. Each object is created, read, patched, replaced
+//! and deleted on both sides.
 //!
 //! Invariant: an APIService names a Service that does not exist, so that no server dials anything.
 
@@ -13,11 +13,11 @@ use serde_json::{Value, json};
 use super::lifecycle::create_namespace;
 use super::steps::{Act, MERGE, Scenario, TABLE};
 
-/// Kinds to which a server adds a condition soon after they are made.
+/// The kinds to which a server adds a condition soon after creation, with that condition.
 const CONDITIONS: [(&str, &str); 2] = [("APIService", "Available"), ("FlowSchema", "Dangling")];
 
-/// The conversations about the objects of a file: one as JSON in each line, or `{"doc": object}`.
-/// Those of kinds that are not served are counted on standard error.
+/// Returns one scenario per object in a file. Each line holds an object as JSON, or `{"doc":
+/// object}`. The number of objects of unserved kinds is printed to standard error.
 ///
 /// *Errors*: the file cannot be read, or a line is not JSON.
 pub fn of_file(path: &Path) -> Result<Vec<Scenario>> {

@@ -1,6 +1,6 @@
-//! Removes from answers what is not compared, and gives the reason for each such part.
+//! Masks the parts of responses that are not compared, and gives the reason for each.
 //!
-//! Must not know: how answers are obtained.
+//! Must not know: how responses are obtained.
 
 use std::sync::LazyLock;
 use std::time::SystemTime;
@@ -9,7 +9,7 @@ use serde_json::Value;
 
 use super::memory::Memory;
 
-/// What is left out of the comparison, and why.
+/// The parts of responses that are not compared, each with the reason.
 pub const MASKS: &[(&str, &str)] = &[
     ("uids", "random; their presence is compared"),
     (
@@ -78,7 +78,7 @@ pub fn mask_index(page: &str, body: &mut Value) {
     }
 }
 
-/// Takes out of a value what is each server's own.
+/// Masks the server-specific parts of a value.
 pub fn mask(value: &mut Value, memory: &Memory) {
     match value {
         Value::Object(fields) => {
@@ -117,14 +117,14 @@ pub fn mask(value: &mut Value, memory: &Memory) {
     }
 }
 
-/// The details of a Status: its causes in the order of their texts.
+/// Sorts the causes in the details of a Status by their text.
 fn sort_causes(details: &mut serde_json::Map<String, Value>) {
     if let Some(Value::Array(causes)) = details.get_mut("causes") {
         causes.sort_by_key(Value::to_string);
     }
 }
 
-/// The type errors of an applied object, which Go finds in the order of a map.
+/// Sorts the type errors of an applied object, which Go reports in map order.
 fn sort_type_errors(message: &mut String) {
     let Some((before, errors)) = message.split_once("): errors:\n") else { return };
     let mut errors: Vec<&str> = errors.lines().collect();
@@ -132,7 +132,8 @@ fn sort_type_errors(message: &mut String) {
     *message = format!("{before}): errors:\n{}", errors.join("\n"));
 }
 
-/// A Status' message without the causes that it repeats, when it repeats each of them.
+/// Replaces the list of causes in a Status message with a placeholder, if the message repeats every
+/// cause.
 fn fold_message(status: &mut serde_json::Map<String, Value>) {
     let causes = status.get("details").and_then(|details| details["causes"].as_array());
     let texts: Vec<String> = causes
@@ -176,7 +177,8 @@ fn mask_metadata(metadata: &mut serde_json::Map<String, Value>, memory: &Memory,
     }
 }
 
-/// Names of fields hold the keys of elements, such as uids.
+/// Masks and sorts `managedFields`. Its field names contain the keys of list elements, such as
+/// UIDs.
 fn mask_owners(owners: &mut [Value], memory: &Memory) {
     for owner in owners.iter_mut() {
         mask_names(&mut owner["fieldsV1"], memory);
@@ -199,7 +201,7 @@ fn mask_names(fields: &mut Value, memory: &Memory) {
         .collect();
 }
 
-/// A Table row's cells: ages are taken out.
+/// Masks the cells of a Table row, including ages.
 fn mask_cells(cells: &mut Value, memory: &Memory) {
     for cell in cells.as_array_mut().into_iter().flatten() {
         if let Value::String(text) = cell {
@@ -231,7 +233,7 @@ pub fn is_age(text: &str) -> bool {
     !text.is_empty() && digits == 0
 }
 
-/// A text without uids, times of this run and given addresses.
+/// Masks UIDs, timestamps of this run and allocated addresses in a text.
 #[must_use]
 pub fn mask_text(text: &str) -> String {
     let mut masked = String::new();
@@ -250,7 +252,7 @@ pub fn mask_text(text: &str) -> String {
     mask_quoted(&masked)
 }
 
-/// Numbers and objects that messages quote from each server's own store.
+/// Masks the resourceVersions and objects that messages quote from each server's store.
 fn mask_quoted(text: &str) -> String {
     let mut text = mask_current(text);
     for before in ["ResourceVersion in record (", "ResourceVersion in object meta: "] {
@@ -266,8 +268,8 @@ fn mask_quoted(text: &str) -> String {
     quoted.unwrap_or(text)
 }
 
-/// An object that stands as JSON in quotes, without the outermost braces: its members sorted, its
-/// version taken out.
+/// Normalizes a JSON object that a message quotes, given without its outer braces: sorts its
+/// members and masks its resourceVersion.
 fn quoted_object(escaped: &str) -> Option<String> {
     let text: String = serde_json::from_str(&format!("\"{{{escaped}}}\"")).ok()?;
     let mut object: Value = serde_json::from_str(&text).ok()?;
@@ -282,7 +284,7 @@ fn quoted_object(escaped: &str) -> Option<String> {
     Some(object.to_string())
 }
 
-/// `…, current: 53` says where each store is.
+/// Masks the number in `…, current: 53`, which is each store's own revision.
 fn mask_current(text: &str) -> String {
     match text.split_once(", current: ") {
         Some((before, number)) if number.bytes().all(|byte| byte.is_ascii_digit()) => {
@@ -292,7 +294,8 @@ fn mask_current(text: &str) -> String {
     }
 }
 
-/// What is a server's own at the beginning of a text: its length and what stands for it.
+/// Returns the length and the replacement of a server-specific value at the start of a text, if
+/// there is one.
 fn own(text: &str) -> Option<(usize, &'static str)> {
     if fits(text, "xxxxxxxx-xxxx-xxxx-xxxx-xxxxxxxxxxxx") {
         return Some((36, "<uid>"));
@@ -336,7 +339,8 @@ fn day_number(text: &str) -> Option<i64> {
     Some(year * 365 + leap_days + (153 * month + 2) / 5 + day? - 719_469)
 }
 
-/// Whether a text begins as a pattern says: `x` is a hexadecimal digit, `d` a decimal one.
+/// Returns whether a text starts with a pattern, in which `x` matches a hexadecimal digit and `d` a
+/// decimal digit.
 fn fits(text: &str, pattern: &str) -> bool {
     let begin = text.as_bytes().get(..pattern.len());
     begin.is_some_and(|begin| {

@@ -1,24 +1,24 @@
-//! What a side has said so far, as far as later requests and the masks need it.
+//! Remembers the parts of one side's responses that later requests and the masks need.
 //!
-//! Invariants: objects are known by their path; a resourceVersion keeps the label it got when it
-//! was first seen, so that equal labels on both sides mean the same order of writes.
+//! Invariants: objects are identified by their path; a resourceVersion keeps the label it got when
+//! it was first seen, so that equal labels on both sides mean the same order of writes.
 //!
-//! Must not know: what is asked, or what differs.
+//! Must not know: which requests are sent, or what differs.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 
 use serde_json::Value;
 
-/// One side's memory.
+/// The state remembered from one side's responses.
 #[derive(Debug, Default)]
 pub struct Memory {
     objects: HashMap<String, KnownObject>,
     labels: BTreeMap<u64, String>,
     bases: BTreeSet<String>,
     own_port: u16,
-    /// What placeholders of a run's own stand for.
+    /// The values of the placeholders that were defined for this run.
     given: HashMap<&'static str, String>,
-    /// The step and the number of the newest label.
+    /// The step and the sequence number of the latest resourceVersion label.
     last: (usize, usize),
     continue_token: String,
     list_version: String,
@@ -30,31 +30,31 @@ struct KnownObject {
     uid: String,
 }
 
-/// What generated names end in.
+/// The characters of generated name suffixes.
 const SUFFIX: &[u8] = b"bcdfghjklmnpqrstvwxz2456789";
-/// A longer base is cut.
+/// The length to which the server truncates a `generateName` prefix.
 const BASE_CHARACTERS: usize = 58;
 
 impl Memory {
-    /// The memory of a side whose server listens on a port.
+    /// Creates the memory for a side whose server listens on `own_port`.
     #[must_use]
     pub fn new(own_port: u16) -> Self {
         Self { own_port, ..Self::default() }
     }
 
-    /// Lets a placeholder stand for a text.
+    /// Defines the text of a placeholder.
     pub fn give(&mut self, name: &'static str, text: String) {
         self.given.insert(name, text);
     }
 
-    /// The text with what placeholders stand for taken out.
+    /// Returns the text with the values of placeholders replaced by their names.
     #[must_use]
     pub fn without_given(&self, text: &str) -> String {
         let given = self.given.iter();
         given.fold(text.to_owned(), |text, (name, value)| text.replace(value, &format!("<{name}>")))
     }
 
-    /// The text with its placeholders filled.
+    /// Returns the text with its placeholders filled in.
     #[must_use]
     pub fn fill(&self, text: &str) -> String {
         let mut filled = String::new();
@@ -83,7 +83,7 @@ impl Memory {
         }
     }
 
-    /// Takes in an answer to a request on a path without query.
+    /// Records the response to a request. `path` has no query.
     pub fn learn(&mut self, method: &str, path: &str, answer: &Value, step: usize) {
         let metadata = &answer["metadata"];
         if answer.get("items").is_some() || answer.get("rows").is_some() {
@@ -104,14 +104,14 @@ impl Memory {
             versions.into_iter().filter(|version| !self.labels.contains_key(version)).collect();
         for version in unknown {
             let age = if version > newest { "new" } else { "old" };
-            // Several answers of one step are taken in one after the other: those of its watches.
+            // One step can record several responses in sequence, namely the events of its watches.
             let number = if self.last.0 == step { self.last.1 + 1 } else { 0 };
             self.last = (step, number);
             self.labels.insert(version, format!("<rv {age} {step}.{number}>"));
         }
     }
 
-    /// Takes in objects that the server made by itself.
+    /// Records the objects that the server created itself.
     pub fn learn_made(&mut self, answer: &Value) {
         let mut versions = Vec::new();
         gather_versions(answer, &mut versions);
@@ -119,7 +119,7 @@ impl Memory {
         self.labels.extend(made);
     }
 
-    /// The label of a resourceVersion.
+    /// Returns the label of a resourceVersion.
     #[must_use]
     pub fn label(&self, version: &str) -> String {
         match version.parse::<u64>() {
@@ -130,7 +130,8 @@ impl Memory {
         }
     }
 
-    /// Takes in a request's body: its `generateName` is the base of a name that the server makes.
+    /// Records the `generateName` of a request body, which is the prefix of a name that the server
+    /// will generate.
     pub fn learn_request(&mut self, body: &Value) {
         let base = text(&body["metadata"]["generateName"]);
         if !base.is_empty() {
@@ -138,13 +139,13 @@ impl Memory {
         }
     }
 
-    /// The port of the server itself, which its own objects name.
+    /// Returns the server's port, which appears in the objects that the server creates itself.
     #[must_use]
     pub fn own_port(&self) -> u16 {
         self.own_port
     }
 
-    /// The text with names that the server made shown as their base.
+    /// Returns the text with the random suffixes of generated names masked.
     #[must_use]
     pub fn without_generated(&self, mut text: String) -> String {
         for base in &self.bases {
@@ -161,7 +162,8 @@ impl Memory {
         text
     }
 
-    /// A list's resourceVersion: it may be anything that is not older than what was seen before.
+    /// Returns the label of a list's resourceVersion, which may be any version that is not older
+    /// than those seen before.
     #[must_use]
     pub fn list_label(&self, version: &str) -> &'static str {
         let newest = self.labels.last_key_value().map_or(0, |(version, _)| *version);
@@ -177,7 +179,7 @@ fn text(value: &Value) -> &str {
     value.as_str().unwrap_or_default()
 }
 
-/// The path of an object that an answer to a request is about.
+/// Returns the path of the object in the response to a request.
 #[must_use]
 pub fn object_path(method: &str, path: &str, name: &str) -> String {
     if method == "POST" && !path.contains(&format!("/{name}/")) {
@@ -185,7 +187,7 @@ pub fn object_path(method: &str, path: &str, name: &str) -> String {
     }
     match path.find(&format!("/{name}")) {
         Some(at) => {
-            // A namespace may be called as the object is: the last place counts.
+            // A namespace may have the same name as the object, so use the last occurrence.
             let at = path.rfind(&format!("/{name}")).unwrap_or(at);
             path[..at + 1 + name.len()].to_owned()
         }
@@ -193,7 +195,7 @@ pub fn object_path(method: &str, path: &str, name: &str) -> String {
     }
 }
 
-/// The text after a base when five characters of a generated name stand before it.
+/// Returns the text after a five-character generated suffix, if `rest` starts with one.
 fn after_suffix(rest: &str) -> Option<&str> {
     let suffix = rest.get(..5)?;
     let made = suffix.bytes().all(|byte| SUFFIX.contains(&byte));
@@ -202,7 +204,7 @@ fn after_suffix(rest: &str) -> Option<&str> {
     (made && ends).then_some(after)
 }
 
-/// The resourceVersions of objects: not those of lists.
+/// Collects the resourceVersions of objects, but not those of lists.
 fn gather_versions(value: &Value, versions: &mut Vec<u64>) {
     match value {
         Value::Object(fields) => {

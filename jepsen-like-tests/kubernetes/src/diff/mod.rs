@@ -1,8 +1,8 @@
-//! The differential runner: the same conversations held with the real kube-apiserver on the real
-//! etcd and with ours.
+//! The differential runner. It sends the same requests to kube-apiserver on etcd and to Engram.
 //!
-//! Invariants: everything is drawn from the seed before it is asked; what is not compared stands in
-//! [`mask::MASKS`], what differs and stands in [`accepted::ACCEPTED`], each with its reason.
+//! Invariants: all requests are generated from the seed before any is sent. [`mask::MASKS`] lists
+//! the parts that are not compared and [`accepted::ACCEPTED`] lists the accepted differences, each
+//! with its reason.
 //!
 //! Must not know: how the servers are started.
 
@@ -27,7 +27,7 @@ pub(crate) mod widgets;
 
 use anyhow::Result;
 
-/// Every scenario of a run, in order.
+/// Returns every scenario of a run, in order.
 ///
 /// *Errors*: a file of this crate does not parse.
 pub fn scenarios(seed: u64, random_requests: usize) -> Result<Vec<steps::Scenario>> {

@@ -1,4 +1,4 @@
-//! Conversations in protobuf: the requests that ask for it, and its answers as values.
+//! Protobuf support for scenarios: requests protobuf responses and decodes them into JSON values.
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
@@ -8,7 +8,7 @@ use serde_json::{Value, json};
 
 use super::steps::{Act, JSON, PARTIAL, PARTIAL_LIST, Request, Scenario};
 
-/// What Go's clients ask for in place of each kind of JSON.
+/// The protobuf `Accept` header that Go clients send in place of each JSON media type.
 const IN_PLACE_OF: [(&str, &str); 3] = [
     (JSON, "application/vnd.kubernetes.protobuf,application/json"),
     (PARTIAL, "application/vnd.kubernetes.protobuf;as=PartialObjectMetadata;g=meta.k8s.io;v=v1"),
@@ -18,7 +18,7 @@ const IN_PLACE_OF: [(&str, &str); 3] = [
     ),
 ];
 
-/// Makes a scenario ask for protobuf wherever it asks for JSON.
+/// Makes a scenario request protobuf wherever it requests JSON.
 pub fn ask_for_it(scenario: &mut Scenario) {
     for act in &mut scenario.acts {
         if let Act::Ask(Request { accept, .. }) | Act::Open { accept, .. } = act
@@ -29,7 +29,8 @@ pub fn ask_for_it(scenario: &mut Scenario) {
     }
 }
 
-/// An object in its envelope. Of a kind that the schema lacks, the numbers of its fields.
+/// Decodes an object in its protobuf envelope. For a kind that the schema lacks, returns only its
+/// field numbers.
 pub(crate) fn object(bytes: &[u8]) -> Option<Value> {
     if let Ok((_, value)) = decode(Schema::builtin(), bytes) {
         return Some(value);
@@ -40,14 +41,15 @@ pub(crate) fn object(bytes: &[u8]) -> Option<Value> {
     Some(json!({"apiVersion": envelope.api_version, "kind": envelope.kind, "fields": numbers}))
 }
 
-/// An event of a watch, without its length.
+/// Decodes a watch event from a frame without its length prefix.
 pub(crate) fn event(frame: &[u8]) -> Option<Value> {
     let [(1, word), (2, wrapped)] = fields(frame)?[..] else { return None };
     let [(1, bytes)] = fields(wrapped)?[..] else { return None };
     Some(json!({"type": String::from_utf8_lossy(word), "object": object(bytes)?}))
 }
 
-/// A line of a stream: JSON, or in base64 an event or a refusal.
+/// Decodes a line of a stream, which is either JSON or a base64-encoded protobuf event or error
+/// Status.
 pub(super) fn line(line: &str) -> Option<Value> {
     serde_json::from_str(line).ok().or_else(|| {
         let bytes = STANDARD.decode(line).ok()?;
@@ -55,7 +57,8 @@ pub(super) fn line(line: &str) -> Option<Value> {
     })
 }
 
-/// The fields of a message that all have a length and a number below 16.
+/// Splits a protobuf message into its fields, which must all be length-delimited and have numbers
+/// below 16.
 fn fields(mut bytes: &[u8]) -> Option<Vec<(u8, &[u8])>> {
     let mut fields = Vec::new();
     while let Some((key, rest)) = bytes.split_first() {

@@ -1,7 +1,7 @@
-//! Scenarios drawn from a seed: writes, patches and reads of any kind, with values that may not
-//! fit.
+//! Scenarios generated from a seed: writes, patches and reads of any kind, with values that may be
+//! invalid.
 //!
-//! Invariant: what is drawn depends on the seed alone.
+//! Invariant: the generated requests depend only on the seed.
 //!
 //! Must not know: how the scenarios are run.
 
@@ -14,10 +14,11 @@ use super::kinds::ComparedKind;
 use super::lifecycle::create_namespace;
 use super::steps::{APPLY, JSON_PATCH, MERGE, PARTIAL, STRATEGIC, Scenario, TABLE, version_of};
 
-/// Requests of one scenario: short, so that sides that part over an object meet again soon.
+/// The number of requests per scenario. It is small, so that sides that diverged on an object soon
+/// start afresh.
 const REQUESTS: usize = 40;
 
-/// So many requests, in scenarios.
+/// Generates scenarios with about `requests` requests in total.
 #[must_use]
 pub fn all(seed: u64, requests: usize, kinds: &[ComparedKind]) -> Vec<Scenario> {
     let mut random = ChaCha8Rng::seed_from_u64(seed);
@@ -85,7 +86,7 @@ fn request(random: &mut ChaCha8Rng, to: &mut Scenario, kind: &ComparedKind, name
     }
 }
 
-/// Every place in a value, as JSON pointers.
+/// Collects the JSON pointer of every location in a value.
 fn pointers(value: &Value, at: &str, found: &mut Vec<String>) {
     let mut step = |name: &str, value: &Value| {
         let at = format!("{at}/{}", name.replace('~', "~0").replace('/', "~1"));
@@ -111,7 +112,7 @@ fn place(random: &mut ChaCha8Rng, object: &Value) -> String {
     found.choose(random).cloned().unwrap_or_else(|| "/spec".to_owned())
 }
 
-/// A value that may not fit.
+/// Returns a random value that may be invalid for its field.
 fn odd(random: &mut ChaCha8Rng) -> Value {
     let values = [
         json!(null),
@@ -135,7 +136,7 @@ fn odd(random: &mut ChaCha8Rng) -> Value {
     values.choose(random).cloned().unwrap_or_default()
 }
 
-/// The object with one place changed.
+/// Returns the object with one random field replaced.
 fn bent(random: &mut ChaCha8Rng, mut object: Value) -> Value {
     let place = place(random, &object);
     let value = odd(random);
@@ -145,10 +146,10 @@ fn bent(random: &mut ChaCha8Rng, mut object: Value) -> Value {
     object
 }
 
-/// A patch of one place.
+/// Returns a patch that changes one random field.
 fn part(random: &mut ChaCha8Rng, object: &Value) -> Value {
     let place = place(random, object);
-    // Lists are replaced as a whole: a patch has no place within one.
+    // A patch replaces a list as a whole, so cut the path off at the first list index.
     let names: Vec<&str> =
         place.split('/').skip(1).take_while(|name| name.parse::<u32>().is_err()).collect();
     let value = odd(random);

@@ -1,9 +1,9 @@
-//! Differences, grouped so that one cause is one group.
+//! Groups the differences, so that each cause appears as one group.
 //!
-//! Invariants: a group's key names the place and the kind of difference, not the object; each
-//! accepted difference is a row of [`ACCEPTED`] with its reason.
+//! Invariants: a group's key names the location and the kind of difference, not the object; each
+//! accepted difference is an entry of [`ACCEPTED`] with its reason.
 //!
-//! Must not know: how answers are obtained.
+//! Must not know: how responses are obtained.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Write as _;
@@ -13,23 +13,23 @@ use serde_json::Value;
 use super::accepted::{ACCEPTED, Occurrence};
 use super::compare::ValueDifference;
 
-/// Values longer than this are cut in the key of a group.
+/// The length to which values are truncated in the key of a group.
 const KEY_CHARACTERS: usize = 90;
 
-/// One difference between two answers.
+/// One difference between two responses.
 #[derive(Debug, Clone)]
 pub struct Difference {
-    /// The scenario it was found in.
+    /// The scenario in which the difference was found.
     pub scenario: String,
-    /// Method and resource: `PUT deployments/status`.
+    /// The method and resource, such as `PUT deployments/status`.
     pub asked: String,
     /// The whole request.
     pub request: String,
-    /// Where: `status`, `header Warning`, or a JSON path.
+    /// The location of the difference: `status`, `header Warning`, or a JSON path.
     pub place: String,
-    /// What the real one has there.
+    /// kube-apiserver's value at that location.
     pub theirs: Option<Value>,
-    /// What ours has there.
+    /// Engram's value at that location.
     pub ours: Option<Value>,
 }
 
@@ -47,11 +47,11 @@ impl Difference {
 #[derive(Debug, Default)]
 pub struct DiffReport {
     groups: BTreeMap<String, Group>,
-    /// Counts by the index of a row of [`ACCEPTED`] and one of its places.
+    /// The number of matches, by index into [`ACCEPTED`] and location pattern.
     accepted: BTreeMap<(usize, &'static str), u64>,
-    /// Differences on an object on which the sides had already parted.
+    /// The number of differences in objects on which the sides had already diverged.
     pub follow_ups: u64,
-    /// Whether what a row accepts is shown too, under the row's number.
+    /// Whether accepted differences are also shown, labeled with the index of their entry.
     pub shows_accepted: bool,
 }
 
@@ -64,7 +64,7 @@ struct Group {
 }
 
 impl DiffReport {
-    /// Takes in a difference.
+    /// Adds a difference to the report.
     pub fn add(&mut self, difference: Difference) {
         let mut rows = ACCEPTED.iter().enumerate();
         let accepting = rows.find_map(|(at, row)| Some((at, row.accepting_place(&difference)?)));
@@ -90,13 +90,13 @@ impl DiffReport {
         group.scenarios.insert(difference.scenario);
     }
 
-    /// Groups of differences that no row accepts.
+    /// Returns the number of groups of differences that are not accepted.
     #[must_use]
     pub fn groups(&self) -> usize {
         self.groups.len()
     }
 
-    /// How many differences no row accepts.
+    /// Returns the number of differences that are not accepted.
     #[must_use]
     pub fn unaccepted(&self) -> u64 {
         self.groups.values().map(|group| group.count).sum()
@@ -113,17 +113,17 @@ impl DiffReport {
         unused
     }
 
-    /// How many differences the accepted rows cover.
+    /// Returns the number of accepted differences.
     #[must_use]
     pub fn accepted(&self) -> u64 {
         self.accepted.values().sum()
     }
 
-    /// The groups as text, the largest first, at most so many.
+    /// Formats at most `groups_max` groups, largest first.
     #[must_use]
     pub fn text(&self, groups_max: usize) -> String {
         let mut groups: Vec<_> = self.groups.iter().collect();
-        // What is taken or refused comes first, then what occurs most.
+        // Differences in the status code come first, then the most frequent ones.
         groups.sort_by_key(|(_, group)| {
             (group.example.place != "status", std::cmp::Reverse(group.count))
         });
@@ -160,7 +160,7 @@ fn key(difference: &Difference) -> String {
     format!("{}: {theirs} -> {ours}", without_names(&of_object(place)))
 }
 
-/// A path without the names of the elements that are missing or extra.
+/// Returns a path without the names of the missing or extra elements.
 fn without_names(place: &str) -> String {
     match (place.find('['), place.rfind(']')) {
         (Some(open), Some(close)) if close > open + 1 && !place[open..].starts_with("[]") => {
@@ -170,7 +170,8 @@ fn without_names(place: &str) -> String {
     }
 }
 
-/// An object's path is the same wherever the object stands.
+/// Normalizes a path, so that a field of an object has the same path in a body, a list, a Table and
+/// a watch event.
 fn of_object(place: &str) -> String {
     let prefixes = [
         "events[].object.rows[].object.",
@@ -184,7 +185,8 @@ fn of_object(place: &str) -> String {
     inner.map_or_else(|| place.to_owned(), |inner| format!("object.{inner}"))
 }
 
-/// A value as the key of a group shows it: scalars themselves, without quoted names.
+/// Summarizes a value for the key of a group. Scalars are shown as they are, with quoted names
+/// removed.
 fn brief(value: &Option<Value>) -> String {
     match value {
         None => "nothing".to_owned(),
@@ -195,13 +197,13 @@ fn brief(value: &Option<Value>) -> String {
     }
 }
 
-/// What stands between quotes is the object's own; the words around are the message.
+/// Removes the quoted parts of a message, because they are specific to one object.
 fn without_quoted(text: &str) -> String {
     let parts = text.split('"').enumerate();
     parts.map(|(number, part)| if number % 2 == 0 { part } else { "\"…\"" }).collect()
 }
 
-/// A value as text, from shortly before the place where it parts from the other.
+/// Formats a value, starting shortly before the point at which it differs from `other`.
 fn shown(value: Option<&Value>, other: Option<&Value>) -> String {
     let Some(value) = value else { return "nothing".to_owned() };
     let text = value.to_string();

@@ -1,101 +1,102 @@
-//! What a conversation consists of: requests with placeholders, and watches opened and closed.
+//! The steps of a scenario: requests with placeholders, and opening and closing watches.
 //!
-//! Invariants: a scenario is drawn before anything is asked, so that both sides hear the same;
-//! what only the server knows (resourceVersions, uids, continue tokens) stands as a placeholder
-//! that each side fills from its own answers.
+//! Invariants: a scenario is generated before any request is sent, so that both sides get the same
+//! requests; values that only the server knows (resourceVersions, UIDs, continue tokens) are
+//! placeholders that each side fills from its own responses.
 //!
-//! Must not know: how the answers are compared.
+//! Must not know: how the responses are compared.
 
 use bytes::Bytes;
 use serde_json::Value;
 
 use super::webhooks::WebhookAct;
 
-/// JSON, the default of everything.
+/// The JSON media type, which is the default for requests and responses.
 pub const JSON: &str = "application/json";
-/// A merge patch.
+/// The media type of a JSON merge patch.
 pub const MERGE: &str = "application/merge-patch+json";
-/// An object to be applied.
+/// The media type of a server-side apply patch.
 pub const APPLY: &str = "application/apply-patch+yaml";
-/// A JSON patch.
+/// The media type of a JSON patch.
 pub const JSON_PATCH: &str = "application/json-patch+json";
-/// A strategic merge patch.
+/// The media type of a strategic merge patch.
 pub const STRATEGIC: &str = "application/strategic-merge-patch+json";
-/// What kubectl asks for when it prints a table.
+/// The `Accept` header that kubectl sends when it prints a table.
 pub const TABLE: &str = "application/json;as=Table;v=v1;g=meta.k8s.io,application/json;as=Table;v=v1beta1;g=meta.k8s.io,application/json";
-/// Metadata alone.
+/// The `Accept` header that requests only an object's metadata.
 pub const PARTIAL: &str = "application/json;as=PartialObjectMetadata;g=meta.k8s.io;v=v1";
-/// Metadata alone, of a list.
+/// The `Accept` header that requests only the metadata of a list's items.
 pub const PARTIAL_LIST: &str = "application/json;as=PartialObjectMetadataList;g=meta.k8s.io;v=v1";
 
-/// One request.
+/// A request that is sent to both sides.
 #[derive(Debug, Clone)]
 pub struct Request {
-    /// The method.
+    /// The HTTP method.
     pub method: &'static str,
-    /// Path and query, with placeholders.
+    /// The path and query, which may contain placeholders.
     pub target: String,
     /// The Accept header.
     pub accept: &'static str,
-    /// The Content-Type header; none without a body.
+    /// The Content-Type header. It is empty for a request without a body.
     pub content_type: &'static str,
-    /// The body, with placeholders where it is text.
+    /// The request body. A text body may contain placeholders.
     pub body: Bytes,
 }
 
-/// One thing to do on both sides.
+/// A step that is run on both sides.
 #[derive(Debug, Clone)]
 pub enum Act {
-    /// Ask, and compare the answers.
+    /// Sends a request and compares the responses.
     Ask(Request),
-    /// Open a watch under a name.
+    /// Opens a named watch.
     Open {
-        /// Its name in this scenario.
+        /// The name of the watch in this scenario.
         name: String,
-        /// Path and query.
+        /// The path and query of the watch.
         target: String,
         /// The Accept header.
         accept: &'static str,
     },
-    /// Ask until both sides answer so: what servers do by themselves takes them its time.
+    /// Polls until both sides return the expected response, because the servers' background work
+    /// takes time.
     Wait {
-        /// The status code.
+        /// The expected status code.
         status: u16,
-        /// What the body says; empty for anything.
+        /// A text that the body must contain. If it is empty, any body matches.
         text: &'static str,
-        /// Path and query.
+        /// The path and query to poll.
         target: &'static str,
     },
-    /// Wait until the servers have given an object its condition, if the object is there.
+    /// Waits until the servers have added a condition to an object, if the object exists.
     Settle {
         /// The type of the condition.
         condition: &'static str,
         /// The path of the object.
         target: String,
     },
-    /// Wait until the open watches have said the same or are quiet, and compare them.
+    /// Waits until the open watches have delivered the same events or are idle, and compares them.
     Close,
-    /// Something about webhooks.
+    /// A step that involves webhooks or admission policies.
     Webhook(WebhookAct),
 }
 
-/// A conversation about one thing.
+/// A named sequence of steps that tests one topic.
 #[derive(Debug, Clone)]
 pub struct Scenario {
-    /// Its name: what `--only` takes.
+    /// The scenario's name, which `--only` matches.
     pub name: String,
-    /// What is done, in order.
+    /// The steps, in order.
     pub acts: Vec<Act>,
 }
 
 impl Scenario {
-    /// An empty one.
+    /// Creates an empty scenario.
     #[must_use]
     pub fn new(name: impl Into<String>) -> Self {
         Self { name: name.into(), acts: Vec::new() }
     }
 
-    /// Any request with any body.
+    /// Adds a request with any method and body.
     pub fn raw(
         &mut self,
         method: &'static str,
@@ -108,64 +109,64 @@ impl Scenario {
         self.acts.push(Act::Ask(Request { method, target, accept, content_type, body }));
     }
 
-    /// A GET for JSON.
+    /// Adds a GET that accepts JSON.
     pub fn get(&mut self, target: impl Into<String>) {
         self.get_as(target, JSON);
     }
 
-    /// A GET for something else.
+    /// Adds a GET with the given `Accept` header.
     pub fn get_as(&mut self, target: impl Into<String>, accept: &'static str) {
         self.raw("GET", target, accept, "", Bytes::new());
     }
 
-    /// A POST of JSON.
+    /// Adds a POST with a JSON body.
     pub fn post(&mut self, target: impl Into<String>, body: &Value) {
         self.raw("POST", target, JSON, JSON, body.to_string());
     }
 
-    /// A PUT of JSON.
+    /// Adds a PUT with a JSON body.
     pub fn put(&mut self, target: impl Into<String>, body: &Value) {
         self.raw("PUT", target, JSON, JSON, body.to_string());
     }
 
-    /// A PATCH of a type.
+    /// Adds a PATCH with the given patch type.
     pub fn patch(&mut self, target: impl Into<String>, content_type: &'static str, body: &Value) {
         self.raw("PATCH", target, JSON, content_type, body.to_string());
     }
 
-    /// A DELETE without a body.
+    /// Adds a DELETE without a body.
     pub fn delete(&mut self, target: impl Into<String>) {
         self.raw("DELETE", target, JSON, "", Bytes::new());
     }
 
-    /// A DELETE with options.
+    /// Adds a DELETE with DeleteOptions.
     pub fn delete_with(&mut self, target: impl Into<String>, options: &Value) {
         self.raw("DELETE", target, JSON, JSON, options.to_string());
     }
 
-    /// Opens a watch.
+    /// Adds a step that opens a watch.
     pub fn open(&mut self, name: &str, target: impl Into<String>, accept: &'static str) {
         self.acts.push(Act::Open { name: name.to_owned(), target: target.into(), accept });
     }
 
-    /// Waits until both sides answer so.
+    /// Adds a step that waits until both sides respond with this status and text.
     pub fn wait(&mut self, status: u16, text: &'static str, target: &'static str) {
         self.acts.push(Act::Wait { status, text, target });
     }
 
-    /// Compares the open watches.
+    /// Adds a step that compares and closes the open watches.
     pub fn close(&mut self) {
         self.acts.push(Act::Close);
     }
 }
 
-/// The placeholder for an object's resourceVersion.
+/// Returns the placeholder for an object's resourceVersion.
 #[must_use]
 pub fn version_of(object: &str) -> String {
     format!("{{{{rv:{object}}}}}")
 }
 
-/// The placeholder for an object's uid.
+/// Returns the placeholder for an object's UID.
 #[must_use]
 pub fn uid_of(object: &str) -> String {
     format!("{{{{uid:{object}}}}}")

@@ -1,12 +1,13 @@
-//! Scenarios as text: those about one part of the API each, and those of bad input.
+//! Parses the scenarios that are written as text: those that each cover one part of the API, and
+//! the bad-input cases.
 //!
-//! Must not know: how they are held.
+//! Must not know: how they are run.
 
 use anyhow::{Context, Result, bail};
 
 use super::steps::{APPLY, Act, JSON, JSON_PATCH, MERGE, PARTIAL, STRATEGIC, Scenario, TABLE};
 
-/// The scenarios about one part of the API each.
+/// Returns the scenarios that each cover one part of the API.
 ///
 /// *Errors*: the file does not parse.
 pub fn all() -> Result<Vec<Scenario>> {
@@ -15,7 +16,7 @@ pub fn all() -> Result<Vec<Scenario>> {
     Ok(all)
 }
 
-/// The cases of bad input that can be written down.
+/// Returns the bad-input cases that can be written as text.
 ///
 /// *Errors*: the file does not parse.
 pub fn bad_input() -> Result<Vec<Scenario>> {
@@ -35,7 +36,7 @@ pub(crate) fn parse(text: &'static str) -> Result<Vec<Scenario>> {
     Ok(scenarios)
 }
 
-/// One line of a scenario.
+/// Parses one line and adds its step to the scenario.
 pub(super) fn act(scenario: &mut Scenario, line: &'static str) -> Result<()> {
     if let Some(webhook) = super::webhooks::act(line)? {
         scenario.acts.push(Act::Webhook(webhook));
@@ -72,7 +73,7 @@ pub(super) fn act(scenario: &mut Scenario, line: &'static str) -> Result<()> {
     Ok(())
 }
 
-/// What stands before the body, the body's type, and the body.
+/// Splits a line into the text before the body, the body's content type, and the body.
 fn body(rest: &'static str) -> Result<(&'static str, &'static str, String)> {
     let typed = |after: &'static str| after.split_once(' ').context("a type without a body");
     if let Some((before, after)) = rest.split_once(" text ") {

@@ -1,4 +1,4 @@
-//! The webhook steps of a conversation: how webhooks are configured, what they answer, and which
+//! The webhook steps of a conversation: how webhooks are configured, how they respond, and which
 //! requests they receive.
 //!
 //! Invariant: a configuration is in effect on both sides before the next request is sent.
@@ -20,23 +20,23 @@ use crate::sides::{TOKEN, WORKER_TOKEN};
 use crate::webhook_server::Reply;
 
 const GROUP: &str = "/apis/admissionregistration.k8s.io/v1";
-/// What is created in vain to see whether a configuration counts.
+/// The target of the dry-run creates that probe whether a webhook configuration is in effect.
 const PROBES: &str = "/apis/coordination.k8s.io/v1/namespaces/default/leases?dryRun=All";
 const PATIENCE: Duration = Duration::from_secs(20);
 
-/// What is done with webhooks.
+/// A scenario step that involves webhooks or admission policies.
 #[derive(Debug, Clone)]
 pub enum WebhookAct {
-    /// From now on, a path answers so.
+    /// Sets the reply of the webhook at a path for all later requests.
     Answer(String, Reply),
-    /// One webhook is configured, at the path of its name: resource, name, what differs from the
-    /// usual.
+    /// Configures one webhook, served at the path of its name. The fields are the resource, the
+    /// name, and the overrides of the default configuration.
     Configure(String, String, Value),
-    /// It is configured no more.
+    /// Deletes a webhook configuration, given by resource and name.
     Forget(String, String),
-    /// What was asked since the last time is compared.
+    /// Compares the requests that the webhooks have received since the last comparison.
     Asked,
-    /// The webhook at this path patches this object through the API before it answers.
+    /// Makes the webhook at this path patch this object through the API before it responds.
     CallBack(String, String),
     /// Waits until all policies and bindings that were written are in force.
     AwaitPolicies,
@@ -46,7 +46,7 @@ pub enum WebhookAct {
     ActAs(&'static str),
 }
 
-/// The scenarios in which webhooks take part.
+/// Returns the scenarios that involve webhooks.
 ///
 /// *Errors*: the file does not parse.
 pub fn all() -> Result<Vec<Scenario>> {
@@ -55,13 +55,13 @@ pub fn all() -> Result<Vec<Scenario>> {
     Ok(all)
 }
 
-/// Where configurations of a resource are.
+/// Returns the collection path of an `admissionregistration.k8s.io` resource.
 #[must_use]
 pub fn path_of(resource: &str) -> String {
     format!("{GROUP}/{resource}")
 }
 
-/// Reads a line about webhooks, if it is one.
+/// Parses a scenario line as a webhook step. Returns `None` for any other line.
 pub(super) fn act(line: &str) -> Result<Option<WebhookAct>> {
     let words: Vec<&str> = line.splitn(4, ' ').collect();
     Ok(Some(match words.as_slice() {
@@ -146,7 +146,8 @@ impl Conversation<'_> {
         self.ask(scenario, &request).await
     }
 
-    /// Waits until a configuration counts on both sides, or does so no more.
+    /// Waits until a webhook configuration is in effect on both sides, or has been removed from
+    /// both.
     async fn wait_known(&self, name: &str, is_there: bool) -> Result<()> {
         let lease = json!({"apiVersion": "coordination.k8s.io/v1", "kind": "Lease",
             "metadata": {"generateName": "probe-"}});

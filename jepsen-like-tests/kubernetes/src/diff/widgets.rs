@@ -1,7 +1,7 @@
-//! Widgets: a custom resource with two versions of different shapes. Here are its definition, its
-//! conversion webhook, and random writes by several managers in both versions.
+//! Widgets: a custom resource with two versions that have different schemas. This module has its
+//! CRD, its conversion webhook, and random writes by several field managers in both versions.
 //!
-//! Invariant: what is drawn depends on the seed alone.
+//! Invariant: the generated requests depend only on the seed.
 
 use rand::{Rng, SeedableRng};
 use rand_chacha::ChaCha8Rng;
@@ -12,10 +12,11 @@ use crate::widget_conversion::VERSIONS;
 
 const DEFINITIONS: &str = "/apis/apiextensions.k8s.io/v1/customresourcedefinitions";
 const DEFINITION: &str = "/apis/apiextensions.k8s.io/v1/customresourcedefinitions/widgets.w.test";
-/// Random requests about one object.
+/// The number of random requests per object.
 const REQUESTS: usize = 20;
 
-/// Defines widgets with a conversion strategy, and waits until they are served.
+/// Adds the steps that create the widget CRD with a conversion strategy and wait until it is
+/// served.
 pub(super) fn define(to: &mut Scenario, strategy: &str) {
     let mut conversion = json!({"strategy": strategy});
     if strategy == "Webhook" {
@@ -32,7 +33,7 @@ pub(super) fn define(to: &mut Scenario, strategy: &str) {
     to.wait(200, "", "/apis/w.test/v2/widgets?resourceVersion=0");
 }
 
-/// Deletes the definition, and waits until it is gone.
+/// Adds the steps that delete the widget CRD and wait until it is gone.
 pub(super) fn undefine(to: &mut Scenario) {
     to.delete(DEFINITION);
     to.wait(404, "", DEFINITION);
@@ -72,7 +73,7 @@ fn version((name, replicas): (&str, &str)) -> Value {
     })
 }
 
-/// A scenario of so many random requests.
+/// Returns a scenario with `requests` random requests.
 pub(super) fn random(seed: u64, requests: usize) -> Scenario {
     let mut random = ChaCha8Rng::seed_from_u64(seed);
     let mut to = Scenario::new(format!("random widgets {seed}"));
@@ -110,7 +111,8 @@ fn request(random: &mut ChaCha8Rng, to: &mut Scenario, name: &str) {
     }
 }
 
-/// Some of the fields, with few values, so that managers meet.
+/// Returns a spec with a random subset of the fields. It uses few distinct values, so that field
+/// managers conflict.
 fn random_spec(random: &mut ChaCha8Rng, replicas: &str, count: i32) -> Value {
     let [key, value] = [["a", "b"], ["x", "y"]].map(|words| words[random.random_range(0..2)]);
     let fields = [

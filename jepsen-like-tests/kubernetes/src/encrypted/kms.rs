@@ -1,5 +1,5 @@
-//! Both servers on one store and one KMS plugin: reading each other's Secrets, a new key, a sick
-//! plugin, and a file that has lost the provider.
+//! Runs both API servers on one store with one KMS plugin. Covers reading each other's Secrets, key
+//! rotation, an unhealthy plugin, and removal of the provider from the configuration.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -42,7 +42,7 @@ pub(super) async fn run(programs: &Programs, folder: &Path) -> Result<String> {
     let calls = plugin.cipher_calls.load(SeqCst);
     ensure!(calls < SECRETS_PER_SERVER, "the plugin was called {calls} times");
 
-    // The plugin restarts with another key, and is sick at first.
+    // The plugin restarts with a new key, and is unhealthy at first.
     drop(serving);
     std::fs::remove_file(&socket)?;
     hand_over(&ours, &real, SECRETS_PER_SERVER).await?;
@@ -64,7 +64,7 @@ pub(super) async fn run(programs: &Programs, folder: &Path) -> Result<String> {
     await_code(&ours, &first, 500).await?;
     let mut answers = Vec::new();
     for (mut side, api) in [(real, Api::Real), (ours, Api::Ours)] {
-        // It never gets ready, as its cache of Secrets cannot be filled.
+        // The restarted server never becomes ready, because it cannot fill its cache of Secrets.
         side.processes.clear();
         side.processes.push(start_api(programs, &side.folder, api, &endpoint, side.port, &flags)?);
         await_code(&side, &first, 500).await?;

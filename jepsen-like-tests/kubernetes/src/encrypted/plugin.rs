@@ -1,4 +1,4 @@
-//! A KMS v2 plugin of the suite's own, on a unix socket. It "encrypts" by XOR with its key's
+//! A fake KMS v2 plugin on a Unix socket. It "encrypts" by XOR with a byte derived from the key
 //! number.
 
 use std::collections::BTreeMap;
@@ -20,15 +20,15 @@ use prost::Message;
 use tokio::net::UnixListener;
 use tokio::task::JoinSet;
 
-/// The annotation that the plugin wants back with each ciphertext.
+/// The annotation that the plugin expects to get back with each ciphertext.
 const ANNOTATION: &str = "number.kms.test";
 
-/// What a test sets and reads.
+/// The state of the fake plugin, which tests set and inspect.
 #[derive(Debug, Default)]
 pub(super) struct KmsPlugin {
     pub(super) key: AtomicU8,
     pub(super) is_sick: AtomicBool,
-    /// Calls of Encrypt and Decrypt.
+    /// The number of Encrypt and Decrypt calls.
     pub(super) cipher_calls: AtomicUsize,
 }
 

@@ -1,5 +1,5 @@
-//! Takes a batch of cases through their life: the objects are created, listed, changed and deleted,
-//! and the controllers get time to react after each step.
+//! Runs a batch of cases through the object lifecycle: create, list, update and delete. The
+//! controllers get time to react after each step.
 //!
 //! Must not know: how cases are chosen, or what happens after a failure.
 
@@ -16,7 +16,8 @@ use crate::client::ApiAnswer;
 use crate::diff::steps::TABLE;
 use crate::fields::request::{JsonRequest, ObjectName};
 
-/// A batch ends when it has stored so many objects. The namespace's quota allows two pods for each.
+/// The maximum number of objects that a batch stores. The namespace's quota allows two pods for
+/// each.
 const OBJECTS_MAX: usize = 32;
 
 /// The messages of server errors that kube-apiserver returns too, each with the reason.
@@ -33,7 +34,7 @@ const EXPECTED_SERVER_ERRORS: &[(&str, &str)] = &[
 const LIST_ENCODINGS: [&str; 3] =
     [TABLE, "application/yaml", "application/vnd.kubernetes.protobuf,application/json"];
 
-/// What the API server did with a value.
+/// How the API server handled a value.
 pub(super) enum Admission {
     /// The request succeeded.
     Accepted,
@@ -56,7 +57,7 @@ pub(super) struct CaseBatch<'a> {
 }
 
 impl<'a> CaseBatch<'a> {
-    /// `number` must be new to this cluster.
+    /// Creates a batch. `number` must not have been used on this cluster before.
     pub(super) fn new(cluster: &'a mut DevCluster, number: u32) -> Self {
         let namespace = format!("batch-{number}");
         Self { cluster, namespace, objects: Vec::new(), admissions: Vec::new() }
@@ -79,7 +80,8 @@ impl<'a> CaseBatch<'a> {
                 Admission::Rejected(reason) | Admission::Failed(reason) => {
                     println!("{}: {reason}", case.path.name());
                 }
-                // Go omits `false`.
+                // Go omits `false` fields from JSON, so a missing boolean does not count as
+                // dropped.
                 Admission::Dropped if case.path.field().shape != Shape::Bool => {
                     println!("{}: dropped", case.path.name());
                 }
@@ -143,14 +145,15 @@ impl<'a> CaseBatch<'a> {
                 self.remember(&companion, &response);
             }
         } else if !parent_path.is_empty() {
-            // The object of the subresource is still ordinary, and only takes up room.
+            // The parent object holds no extreme value, so delete it to free its place in the
+            // batch.
             self.objects.pop();
             self.send(&JsonRequest::delete(&parent_path)).await?;
         }
         if !response.status.is_success() {
             return Ok(Admission::Rejected(message(&response)));
         }
-        // The parser's limit on nesting is lower than the server's.
+        // Parsing may fail, because this parser's nesting limit is lower than the server's.
         let stored: Option<Value> = serde_json::from_slice(&response.body).ok();
         let is_dropped = |it: Value| it["kind"] != "Status" && it.pointer(&pointer).is_none();
         Ok(if stored.is_some_and(is_dropped) { Admission::Dropped } else { Admission::Accepted })
@@ -169,7 +172,7 @@ impl<'a> CaseBatch<'a> {
         let change = json!({"annotations": {"changed": "true"}});
         let mut patch = json!({"metadata": change});
         if matches!(object["kind"].as_str(), Some("Deployment" | "StatefulSet" | "DaemonSet")) {
-            // This starts a rollout.
+            // Changing the pod template starts a rollout.
             patch["spec"]["template"]["metadata"] = change;
         }
         self.objects.push((path.clone(), patch));

@@ -84,7 +84,7 @@ impl DevCluster {
         request::create_fixtures(&self.client).await
     }
 
-    /// Creates a namespace whose quota stops a workload that asks for 2^31 pods.
+    /// Creates a namespace whose quota stops a workload that requests 2^31 pods.
     pub(super) async fn create_namespace(&mut self, name: &str) -> Result<()> {
         request::create_namespace(&self.client, name).await?;
         let quotas = format!("/api/v1/namespaces/{name}/resourcequotas");
@@ -116,7 +116,7 @@ impl DevCluster {
         self.check_process()
     }
 
-    /// Waits until nothing is written any more, but not for long.
+    /// Waits, for a limited time, until the store's revision stops changing.
     pub(super) async fn wait_until_idle(&mut self) -> Result<()> {
         let mut previous = Value::Null;
         for _ in 0..IDLE_CHECKS_MAX {

@@ -22,9 +22,11 @@ use batch::{Admission, CaseBatch};
 use cluster::DevCluster;
 use values::Extreme;
 
-/// A cluster is replaced after so many batches, because finalizers keep some pods for ever.
+/// The number of batches after which the cluster is replaced, because finalizers keep some pods
+/// forever.
 const BATCHES_PER_CLUSTER: u32 = 20;
-/// The run stops after so many different failures, since each takes minutes to narrow down.
+/// The number of distinct failures after which the run stops, since each takes minutes to narrow
+/// down.
 const FAILURES_MAX: usize = 20;
 /// If fewer values than this are accepted, the examples are broken and the run proves little.
 const ACCEPTED_PERCENT_MIN: usize = 25;
@@ -35,7 +37,7 @@ pub struct ExtremesFlags {
     /// The seed of the random choices.
     #[arg(long, default_value_t = 1)]
     seed: u64,
-    /// Send only so many of the values, chosen at random.
+    /// Send only this many values, chosen at random.
     #[arg(long)]
     sample: Option<usize>,
     /// Take only one part of the cases, such as `2/3`.

@@ -94,15 +94,15 @@ const NUMERIC_ANNOTATIONS: [&str; 7] = [
 /// A replacement for the ordinary value of a field.
 #[derive(Clone)]
 pub(super) enum Extreme {
-    /// The example as it is, which shows whether it is valid.
+    /// The unchanged example value, which shows whether the example is valid.
     Ordinary,
-    /// This JSON text.
+    /// A literal JSON value.
     Literal(&'static str),
-    /// This text, so many times.
+    /// A string repeated the given number of times.
     Repeated(&'static str, usize),
-    /// Objects nested so deeply.
+    /// Objects nested to the given depth.
     Nested(usize),
-    /// A list or map with so many items.
+    /// A list or map with the given number of items.
     Items(ItemVariant, usize),
     /// An extreme value in the elements of a list or map.
     Element(Box<Extreme>),
@@ -142,7 +142,8 @@ impl Extreme {
             Shape::Raw(_) => [literals(DOCUMENTS), vec![Self::Nested(120)]].concat(),
             Shape::Object(_) | Shape::SchemaOr(..) => literals(&["{}", "null"]),
             Shape::String => {
-                // Names and messages are cut at a number of bytes, perhaps within a character.
+                // Names and messages are truncated at a byte count, possibly in the middle of a
+                // character.
                 let long = [("a", 63), ("a", 253), ("\u{20ac}", 2_000)];
                 [literals(TEXTS), long.map(|(text, count)| Self::Repeated(text, count)).to_vec()]
                     .concat()

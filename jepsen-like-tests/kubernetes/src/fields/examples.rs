@@ -1,5 +1,5 @@
-//! Builds valid values from the schema and from `examples.txt`, which adds what only validation
-//! knows.
+//! Builds valid values from the schema and from `examples.txt`, which adds the constraints that
+//! only validation enforces.
 //!
 //! Must not know: how the values are sent.
 
@@ -56,7 +56,7 @@ impl ExampleRules {
         }
     }
 
-    /// Returns the objects that give the controllers a reason to look at an object of this kind.
+    /// Returns the companion objects that make the controllers process an object of this kind.
     pub(super) fn companions(&self, kind: &Type) -> Vec<Value> {
         let rules = self.matching(kind, &["+"]).filter(|rule| !rule.path.is_empty());
         rules.map(|rule| rule.value.clone()).collect()

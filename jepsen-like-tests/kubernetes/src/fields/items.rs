@@ -11,7 +11,8 @@ use serde_json::{Value, json};
 use super::request::test_address;
 use super::{FieldPath, struct_in};
 
-/// Members that tell the items of a list apart although the schema does not declare them as keys.
+/// The fields that distinguish the items of a list, although the schema does not declare them as
+/// keys.
 const IDENTIFYING_MEMBERS: [&str; 9] =
     ["name", "key", "path", "ip", "mountPath", "devicePath", "topologyKey", "device", "audience"];
 
@@ -101,7 +102,8 @@ fn identifies(list: &Field, member: &str) -> bool {
 
 fn vary_scalar(value: &Value, variant: ItemVariant, number: u32) -> Value {
     match value {
-        // A time that does not parse would end the request before validation.
+        // Leave timestamps alone, because an unparsable time would fail the request before
+        // validation.
         Value::String(text) if text.ends_with(":00Z") => value.clone(),
         Value::String(text) => vary_text(text, variant, number).into(),
         Value::Number(_) if variant == ItemVariant::Invalid => json!(-1),

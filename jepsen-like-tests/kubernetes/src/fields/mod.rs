@@ -66,7 +66,7 @@ pub(crate) fn all() -> Vec<FieldPath> {
     let mut targets = targets();
     targets.sort_by_key(|target| match target.resource.kind.as_str() {
         "Pod" => 0,
-        // These restrict the objects that are created after them.
+        // These kinds come last, because they restrict the objects that are created after them.
         "LimitRange" | "ResourceQuota" => 2,
         _ => 1,
     });

@@ -20,7 +20,7 @@ use crate::diff::steps::{JSON, MERGE, STRATEGIC};
 use crate::pause;
 use crate::workload::get;
 
-/// The placeholders whose values need a key.
+/// The placeholders whose values are generated from a private key, such as certificates.
 static CREDENTIALS: LazyLock<[(&str, String); 4]> =
     LazyLock::new(|| generate_credentials().expect("the system has random numbers"));
 

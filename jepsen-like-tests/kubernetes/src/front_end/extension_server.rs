@@ -1,5 +1,5 @@
-//! An extension API server of the suite's own. It wants a client certificate and keeps no state;
-//! the path says how it behaves.
+//! A stub extension API server for this suite. It requires a client certificate and keeps no state;
+//! the request path selects its behavior.
 
 use std::convert::Infallible;
 use std::io;
@@ -33,14 +33,14 @@ const JSON: (&str, &str) = ("content-type", "application/json");
 pub(super) const AGGREGATED: &str =
     "application/json;g=apidiscovery.k8s.io;v=v2;as=APIGroupDiscoveryList";
 
-/// See the module's page. It ends when it is dropped.
+/// A running stub extension API server. It stops when it is dropped.
 pub(super) struct SampleServer {
     pub(super) port: u16,
     _task: JoinSet<()>,
 }
 
 impl SampleServer {
-    /// Only a server that `is_new` has aggregated discovery and OpenAPI.
+    /// Starts the server. It serves aggregated discovery and OpenAPI only if `is_new` is set.
     pub(super) async fn start(certificates: &Certificates, is_new: bool) -> Result<Self> {
         let provider = Arc::new(rustls::crypto::aws_lc_rs::default_provider());
         let mut roots = RootCertStore::empty();
@@ -95,7 +95,8 @@ async fn answer(request: Request<Incoming>, is_new: bool) -> Result<SampleAnswer
     })
 }
 
-/// An error, after what came before it was sent.
+/// Returns an error that aborts a response body, after a delay that lets the preceding data be
+/// sent.
 async fn tear() -> io::Result<Frame<Bytes>> {
     crate::pause::pause(crate::pause::POLL).await;
     Err(io::Error::other("torn"))
@@ -107,7 +108,8 @@ fn reply(code: u16, headers: &[(&str, &str)], body: &Value) -> SampleAnswer {
     head.status(code).body(StreamBody::new(frames.boxed())).expect("valid headers")
 }
 
-/// What arrived, without the headers whose values are each server's own.
+/// Returns the received request as JSON, without the headers whose values are specific to each
+/// server.
 async fn echo(request: Request<Incoming>) -> Value {
     let (head, body) = request.into_parts();
     let body = body.collect().await.unwrap_or_default().to_bytes();
@@ -119,7 +121,7 @@ async fn echo(request: Request<Incoming>) -> Value {
         "body": String::from_utf8_lossy(&body)})
 }
 
-/// A WebSocket that sends every message back.
+/// Upgrades the connection to a WebSocket that echoes every message.
 fn upgrade(request: Request<Incoming>) -> SampleAnswer {
     let key = request.headers().get("sec-websocket-key");
     let accept = derive_accept_key(key.map(|key| key.as_bytes()).unwrap_or_default());

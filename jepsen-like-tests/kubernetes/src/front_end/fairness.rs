@@ -1,4 +1,4 @@
-//! Probes of priority and fairness.
+//! Probes of API Priority and Fairness.
 
 use anyhow::{Context as _, Result, ensure};
 use bytes::Bytes;
@@ -39,7 +39,8 @@ const PATHS: &[&str] = &[
     "/apis/coordination.k8s.io/v1/namespaces/default/leases/a",
 ];
 
-/// The level `narrow` of `door.txt` has three seats and room for one request to wait.
+/// Checks queuing and rejection at the priority level `narrow` of `door.txt`, which has three seats
+/// and a queue for one request.
 pub(super) async fn queues(client: &Client) -> Result<Value> {
     let worker = format!("Authorization: Bearer {WORKER_TOKEN}");
     let metric = async |name: &str, value: u32| {
@@ -73,7 +74,8 @@ pub(super) async fn queues(client: &Client) -> Result<Value> {
     Ok(page.lines().filter(is_compared).filter_map(|line| line.split_once(' ')).collect())
 }
 
-/// The schema and level of random requests, among random schemas and the default ones.
+/// Returns the FlowSchema and priority level assigned to random requests, given random FlowSchemas
+/// and the default ones.
 pub(super) async fn classes(client: &Client, seed: u64) -> Result<Value> {
     let random = &mut ChaCha8Rng::seed_from_u64(seed);
     for number in 0..20 {

@@ -1,8 +1,10 @@
-//! What stands before the registry, on both servers: extension servers, users in headers, protobuf,
-//! WebSocket, priority and fairness, and the [`guards`] against restricted users.
+//! Compares the request handling in front of the registry on both servers: extension servers, users
+//! in request headers, protobuf, WebSocket, priority and fairness, and the [`guards`] against
+//! restricted users.
 //!
-//! `door.txt` has what plain requests can say. The probes do the rest: each acts on one server,
-//! checks what must hold there and returns what it saw, which must be equal on both.
+//! `door.txt` has the cases that plain requests can express. Probes cover the rest: each runs
+//! against one server, checks the behavior there and returns its observations, which must be equal
+//! on both.
 //!
 //! Invariant: every Service that an APIService names is `localhost`, or has no endpoints.
 
@@ -40,7 +42,7 @@ const PROBES: [&str; 8] = [
     "classes",
 ];
 
-/// Runs everything, and prints what differs. *Errors*: something does.
+/// Runs all scenarios and probes, and prints the differences. *Errors*: there is a difference.
 pub async fn run(programs: &Programs, seed: u64) -> Result<()> {
     let folder = tempfile::tempdir()?;
     let certificates = Certificates::new()?;
@@ -81,7 +83,7 @@ pub async fn run(programs: &Programs, seed: u64) -> Result<()> {
     programs::finish("Kubernetes door", count(true), count(false), &again)
 }
 
-/// Starts both servers, and waits for the objects that they make after they are ready.
+/// Starts both servers, and waits for the objects that they create after they are ready.
 async fn start(
     programs: &Programs,
     folder: &Path,
@@ -125,7 +127,7 @@ fn agree((theirs, ours): (Result<Value>, Result<Value>)) -> Result<()> {
     }
 }
 
-/// Asks for a page until it has a text so many times, and returns it.
+/// Polls a path until the response contains `text` at least `times` times, and returns the body.
 async fn page_with(client: &Client, path: &str, text: &str, times: usize) -> Result<String> {
     let look = async || {
         let answer = client.ask("GET", path, &[], Bytes::new()).await;

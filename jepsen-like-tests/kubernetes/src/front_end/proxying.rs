@@ -1,4 +1,5 @@
-//! Probes of a server in front of extension servers, and behind an authenticating proxy.
+//! Probes of an API server that proxies to extension servers and sits behind an authenticating
+//! proxy.
 
 use anyhow::{Context as _, Result, anyhow, ensure};
 use bytes::Bytes;
@@ -13,7 +14,7 @@ use crate::client::Client;
 use crate::pause;
 use crate::sides::{TOKEN, WORKER_TOKEN};
 
-/// Checks that user headers count only with the right client certificate, and that the server
+/// Checks that user headers are trusted only with the right client certificate, and that the server
 /// publishes these settings for extension servers.
 pub(super) async fn users_in_headers(client: &Client, ca: &Certificates) -> Result<Value> {
     let ann = "X-Login: ann\r\nX-Remote-Uid: 7\r\nX-Remote-Group: a\r\nX-Remote-Group: b\r\n\
@@ -38,13 +39,14 @@ pub(super) async fn users_in_headers(client: &Client, ca: &Certificates) -> Resu
     }
     let path = "/api/v1/namespaces/kube-system/configmaps/extension-apiserver-authentication";
     let mut map: Value = serde_json::from_str(&page_with(client, path, "X-Login", 1).await?)?;
-    // Ours has its generated CA before that of the flag.
+    // Engram puts its generated CA before the CA from the flag, so compare only the last one.
     let cas = map["data"]["client-ca-file"].take();
     let last = cas.as_str().and_then(|pem| pem.rsplit("BEGIN").next());
     Ok(json!({"users": seen, "data": map["data"], "last client CA": last}))
 }
 
-/// What reaches an extension server, and what comes back over an upgraded or torn connection.
+/// Returns the request as an extension server receives it, and checks proxying over upgraded and
+/// aborted connections.
 pub(super) async fn headers_and_upgrades(client: &Client) -> Result<Value> {
     let sent = [
         ("Impersonate-User", "ann"),
@@ -79,7 +81,8 @@ pub(super) async fn headers_and_upgrades(client: &Client) -> Result<Value> {
     Ok(json!({"echo": echo, "ignored": ignored, "refused": refused}))
 }
 
-/// The groups of extension servers in aggregated discovery, once the three that work are there.
+/// Returns the groups of the extension servers in aggregated discovery, once the three working
+/// versions are current.
 pub(super) async fn discovery(client: &Client) -> Result<Value> {
     let look = async || {
         let answer = client.ask("GET", "/apis", &[("Accept", AGGREGATED)], Bytes::new()).await;
@@ -94,7 +97,7 @@ pub(super) async fn discovery(client: &Client) -> Result<Value> {
     pause::until("three current and three stale versions", PATIENCE, look).await
 }
 
-/// The part of the extension server in each document.
+/// Returns the extension server's part of each OpenAPI document.
 pub(super) async fn open_api(client: &Client) -> Result<Value> {
     let document = async |path, text| -> Result<Value> {
         Ok(serde_json::from_str(&page_with(client, path, text, 1).await?)?)
@@ -109,7 +112,8 @@ pub(super) async fn open_api(client: &Client) -> Result<Value> {
     Ok(json!([index["paths"]["apis/new.test/v1"], v3, v2["paths"][path], v2["definitions"][tree]]))
 }
 
-/// Requests that an extension server never answers delay no others, not even those for it.
+/// Checks that requests on which an extension server hangs do not delay other requests, even those
+/// to the same server.
 pub(super) async fn hanging(client: &Client) -> Result<Value> {
     let hang =
         async || client.another().ask("GET", "/apis/new.test/v1/hang", &[], Bytes::new()).await;

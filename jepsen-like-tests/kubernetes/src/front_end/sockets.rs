@@ -1,4 +1,5 @@
-//! Connections that the plain client cannot make: with a certificate, half sent, or upgraded.
+//! Connections that the plain client cannot make: with a client certificate, with a partly sent
+//! request, or upgraded to a WebSocket.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -46,13 +47,14 @@ impl Certificates {
         STANDARD.encode(self.ca.pem())
     }
 
-    /// A certificate for a client or server of this name.
+    /// Issues a certificate and key for a client or server with this name.
     pub(super) fn chain(&self, name: &str) -> Result<KeyedChain> {
         let (certificate, key) = self.sign(name)?;
         Ok((vec![certificate.der().clone()], PrivateKeyDer::Pkcs8(key.serialize_der().into())))
     }
 
-    /// The flags of an API server that is the proxy `front` and believes proxies of that name.
+    /// Returns the flags for an API server that acts as the proxy `front` and trusts authenticating
+    /// proxies with that name.
     pub(super) fn flags(&self, folder: &Path) -> Result<Vec<String>> {
         let (certificate, key) = self.sign("front")?;
         let file = |flag: &str, pem: String| -> Result<String> {
@@ -94,7 +96,8 @@ async fn connect(client: &Client, identity: Option<KeyedChain>) -> Result<TlsSoc
     Ok(TlsConnector::from(Arc::new(tls)).connect("localhost".try_into()?, tcp).await?)
 }
 
-/// Sends the head of a request that asks who the user is. It runs until [`end_review`].
+/// Sends the headers of a SelfSubjectReview request. The request stays in flight until
+/// [`end_review`] sends the body.
 pub(super) async fn begin_review(
     client: &Client,
     identity: Option<KeyedChain>,
@@ -113,7 +116,8 @@ pub(super) async fn begin_review(
 /// Sends the body, and returns the status code and the user.
 pub(super) async fn end_review(mut socket: TlsSocket) -> Result<Value> {
     let mut answer = Vec::new();
-    // A server that refuses may close early and without a word of TLS; its answer is what counts.
+    // A server that rejects the request may close early without a TLS close_notify. Ignore I/O
+    // errors and use its response.
     drop(socket.write_all(b"{}").await);
     drop(timeout(PATIENCE, socket.read_to_end(&mut answer)).await?);
     let answer = String::from_utf8(answer)?;
@@ -122,7 +126,7 @@ pub(super) async fn end_review(mut socket: TlsSocket) -> Result<Value> {
     Ok(json!({"code": head.split(' ').nth(1), "user": body["status"]["userInfo"]}))
 }
 
-/// A WebSocket, or the status code that refuses it.
+/// Opens a WebSocket, or returns the status code with which the upgrade was rejected.
 pub(super) async fn websocket(
     client: &Client,
     path: &str,
@@ -139,7 +143,7 @@ pub(super) async fn websocket(
     }
 }
 
-/// Watches over WebSocket, with valid and invalid handshakes.
+/// Opens watches over WebSocket with valid and invalid handshakes, and returns the results.
 pub(super) async fn watches(client: &Client) -> Result<Value> {
     let bearer = format!("Bearer {TOKEN}");
     let (known, origin) = (("authorization", &*bearer), ("origin", "https://localhost"));
@@ -162,7 +166,7 @@ pub(super) async fn watches(client: &Client) -> Result<Value> {
     Ok(seen.into())
 }
 
-/// The first two messages of a watch, and the answer to closing it.
+/// Returns the first two messages of a watch over WebSocket, and the server's reply to closing it.
 async fn watch(client: &Client, headers: &[(&'static str, &str)]) -> Result<Value> {
     let path = "/api/v1/namespaces/default/configmaps?watch=1&labelSelector=in%3Dprotobuf";
     let mut socket = match websocket(client, path, headers).await? {

@@ -43,7 +43,7 @@ impl RemovedLines {
         kept
     }
 
-    /// Names the rows that have not hidden a difference.
+    /// Returns the rows that have not hidden a difference.
     #[must_use]
     pub fn unused(&self) -> Vec<String> {
         let removed = self.0.lock().unwrap_or_else(PoisonError::into_inner);

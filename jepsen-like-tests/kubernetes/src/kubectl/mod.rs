@@ -16,9 +16,9 @@ use programs::transcript::{Comparable, Transcript, TranscriptOutcome, Transcript
 use self::accepted::RemovedLines;
 use crate::sides::Side;
 
-/// The script of this crate.
+/// Parses this crate's kubectl script.
 ///
-/// *Errors*: a line that stands nowhere.
+/// *Errors*: the script has a malformed line.
 pub fn script() -> Result<Vec<Section>> {
     script::parse(include_str!("transcript.txt"))
 }
@@ -29,7 +29,7 @@ pub fn needs_controllers(section: &Section) -> bool {
     section.needs == "controllers"
 }
 
-/// kubectl against these two sides; nothing is run yet.
+/// Prepares a kubectl transcript for the two sides, without running it.
 #[must_use]
 pub fn transcript(
     kubectl: &Path,

@@ -1,15 +1,15 @@
-//! What kubectl prints, with what is each server's own taken out.
+//! Normalizes kubectl's output by masking the values that differ between servers.
 //!
-//! Must not know: how it was run.
+//! Must not know: how kubectl was run.
 
 use crate::diff::mask::{is_age, mask_text};
 
-/// The output, comparable line by line.
+/// Returns the normalized lines of the output.
 #[must_use]
 pub(super) fn comparable(output: &str, own_port: u16, explains: bool) -> Vec<String> {
     let own = format!("127.0.0.1:{own_port}");
     let lines = output.lines().filter(|line| !explains || is_structure(line));
-    // How far a rollout had come when kubectl looked is a matter of time.
+    // Drop the progress lines of a rollout, because they depend on timing.
     let lines = lines.filter(|line| !line.starts_with("Waiting for deployment "));
     lines.map(|text| line(&text.replace(&own, "<server>"))).collect()
 }
@@ -25,8 +25,8 @@ pub(super) fn indent_raw_json(command: &str, output: &str) -> String {
     }
 }
 
-/// Whether a line of `kubectl explain` names a kind, a field, its type or its values; what
-/// describes them is left out.
+/// Returns whether a line of `kubectl explain` names a kind, a field, its type or its values,
+/// rather than being descriptive text.
 fn is_structure(line: &str) -> bool {
     let heading = ["GROUP:", "KIND:", "VERSION:", "FIELD:", "FIELDS:", "error:"];
     let values = line.trim_start().starts_with("enum:");
@@ -38,7 +38,7 @@ fn line(text: &str) -> String {
     let text = without_time(&without_log_prefix(text));
     let indent = text.len() - text.trim_start().len();
     let words: Vec<String> = text.split_whitespace().map(word).collect();
-    // Columns are as wide as their widest word, which may be one that is taken out.
+    // Collapse whitespace, because a column's width may depend on a masked value.
     let line = " ".repeat(indent) + &words.join(" ");
     after_key(&line, "resourceVersion: ", "resourceVersion: <rv>")
         .or_else(|| after_key(&line, "\"resourceVersion\": ", "\"resourceVersion\": <rv>"))
@@ -50,7 +50,8 @@ fn after_key(line: &str, key: &str, shown: &str) -> Option<String> {
     Some(format!("{}{shown}", &line[..at]))
 }
 
-/// One word: an age, a name with generated characters, a temporary folder, …
+/// Masks a word that is an age, a generated name, a temporary directory or a similar variable
+/// value.
 fn word(word: &str) -> String {
     let bare = word.trim_matches(['(', ')', ',', '"', '\'', ':']);
     if is_age(bare) && !bare.ends_with('y') {
@@ -67,7 +68,7 @@ fn word(word: &str) -> String {
     masked.split('/').map(without_suffix).collect::<Vec<_>>().join("/")
 }
 
-/// `web-7c5d9f8b9-x2b4f` ends in five characters that are drawn.
+/// Masks the random five-character suffix of a name such as `web-7c5d9f8b9-x2b4f`.
 fn without_suffix(name: &str) -> String {
     let end = name.trim_end_matches([':', ',', '"', '\'', ')']).len();
     let (bare, rest) = name.split_at(end);
@@ -82,7 +83,8 @@ fn without_suffix(name: &str) -> String {
     }
 }
 
-/// `E1121 12:26:32.263860   32543 memcache.go:265] …` begins with a time and a process id.
+/// Masks the time and process ID in a log prefix such as `E1121 12:26:32.263860 32543
+/// memcache.go:265]`.
 fn without_log_prefix(text: &str) -> String {
     let severity = text.starts_with(['E', 'W', 'I', 'F']);
     let numbered = text.get(1..5).is_some_and(|day| day.bytes().all(|byte| byte.is_ascii_digit()));
@@ -92,7 +94,7 @@ fn without_log_prefix(text: &str) -> String {
     }
 }
 
-/// `Sat, 21 Nov 2026 12:26:32 +0000`, and `2026-11-21 12:26:32.1 +0000`.
+/// Masks times such as `Sat, 21 Nov 2026 12:26:32 +0000` and `2026-11-21 12:26:32.1 +0000`.
 fn without_time(text: &str) -> String {
     let text = without_precise_time(text);
     let Some(zone) = text.find(" +0000") else { return text };
@@ -104,7 +106,7 @@ fn without_time(text: &str) -> String {
     }
 }
 
-/// `2026-11-21 12:26:32.1 +0000`, as `diff` prints it after the name of a file.
+/// Masks the time that `diff` prints after a file name, such as `2026-11-21 12:26:32.1 +0000`.
 fn without_precise_time(text: &str) -> String {
     let names_file = text.starts_with("--- ") || text.starts_with("+++ ");
     match text.split_once('\t') {

@@ -1,4 +1,4 @@
-//! What the cluster holds, and the behaviour that must survive a move.
+//! The objects that the take-over suite creates, and the behaviour that must survive a migration.
 
 use std::time::Duration;
 
@@ -61,7 +61,8 @@ pub(super) async fn wait_for_controllers(cluster: &ControlPlane<'_>) -> Result<(
     cluster.kubectl(&["delete", "namespace", "probe", "--timeout=180s"], "").await.map(drop)
 }
 
-/// Checks that what the previous control plane set up for a team still has its effect.
+/// Checks that the tokens, CRDs and workloads that the previous control plane set up for a team
+/// still work.
 pub(super) async fn check_behaviour(
     cluster: &ControlPlane<'_>,
     team: &str,

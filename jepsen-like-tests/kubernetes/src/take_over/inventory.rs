@@ -23,10 +23,10 @@ const SELF_DESCRIPTIONS: [&str; 4] = [
     "/apis/discovery.k8s.io/v1/namespaces/default/endpointslices/kubernetes",
 ];
 
-/// What a control plane may add: events, its list of client CAs, and the accounts and roles of its
-/// own components.
+/// The objects that a control plane may add: events, its list of client CAs, and the accounts and
+/// roles of its own components.
 const ADDITIONS: [&str; 8] = [
-    // Without `--root-ca-file`, only kube-controller-manager publishes it.
+    // Without `--root-ca-file`, only kube-controller-manager publishes this ConfigMap.
     "/api/v1/namespaces/second/configmaps/kube-root-ca.crt",
     "*/events/*",
     "/api/v1/namespaces/kube-system/configmaps/extension-apiserver-authentication",
@@ -140,7 +140,8 @@ impl Inventory {
         report(&failures)
     }
 
-    /// *Errors*: objects were lost, added or changed; the message lists them.
+    /// Compares this inventory with a later one. *Errors*: objects were lost, added or changed; the
+    /// message lists them.
     pub(super) fn compare(&self, later: &Self, tolerance: Tolerance<'_>) -> Result<()> {
         let mut differences = Vec::new();
         for (path, before) in &self.objects {

@@ -1,11 +1,11 @@
-//! Transcripts: the same command lines of a client program run against two servers, their output
-//! compared.
+//! Transcripts: runs the same commands of a client program against two servers and compares the
+//! output.
 //!
-//! Invariants: each side has its own folder, so it cannot see the other side's files. A command
+//! Invariants: each side has its own directory, so it cannot see the other side's files. A command
 //! that times out counts as a difference. A watch that prints nothing fails, unless the script
 //! expects that.
 //!
-//! Must not know: which program it is, and what is a server's own in its output.
+//! Must not know: which program it runs, or which parts of the output are server-specific.
 
 pub mod script;
 mod watching;
@@ -22,26 +22,26 @@ use watching::{WatchOutput, WatchPair};
 
 /// A command line that takes longer than this is printed with its duration.
 const SLOW: Duration = Duration::from_secs(3);
-/// Lines that are shown of a difference.
+/// The maximum number of lines shown for a difference.
 const SHOWN: usize = 8;
 
-/// What makes one side's output comparable with the other's.
+/// A function that normalizes one side's output for comparison.
 pub type Comparable = Box<dyn Fn(&ScriptLine, &str) -> Vec<String> + Send + Sync>;
 
-/// One server, as the program meets it.
+/// The environment in which commands run against one server.
 pub struct TranscriptSide {
-    /// Where its lines run.
+    /// The working directory of the commands.
     pub folder: PathBuf,
-    /// The whole environment of its lines, except for `PATH`.
+    /// The complete environment of the commands, except for `PATH`.
     pub environment: Vec<(String, String)>,
-    /// Takes out what is the server's own.
+    /// Masks the server-specific values in the output.
     pub comparable: Comparable,
-    /// What its lines have printed, by name.
+    /// The values captured from earlier commands, by name.
     kept: Vec<(String, String)>,
 }
 
 impl TranscriptSide {
-    /// A side whose lines have printed nothing yet.
+    /// Creates a side with no captured values.
     #[must_use]
     pub fn new(
         folder: PathBuf,
@@ -52,15 +52,15 @@ impl TranscriptSide {
     }
 }
 
-/// The lines of one program against two servers: the real one first.
+/// Runs one program's commands against two servers. The reference server comes first.
 pub struct Transcript {
     /// The program.
     pub program: PathBuf,
-    /// Its name in messages.
+    /// The program's name in messages.
     pub name: &'static str,
-    /// How long a line may take.
+    /// The timeout for each command.
     pub patience: Duration,
-    /// Whether a line that goes on prints what is there before the next one is run.
+    /// Whether to wait for a watch's initial output before running the next command.
     pub watches_print_first: bool,
     /// The two servers.
     pub sides: [TranscriptSide; 2],
@@ -79,7 +79,7 @@ pub struct TranscriptOutcome {
     pub text: String,
 }
 
-/// What a line printed.
+/// The exit code and normalized output of a command.
 #[derive(Debug, PartialEq, Eq)]
 struct LineOutput {
     code: Option<i32>,
@@ -147,7 +147,7 @@ impl Transcript {
         Ok(watch)
     }
 
-    /// A line on one side, ready to be started.
+    /// Builds the command for a script line on one side.
     fn command(&self, side: &TranscriptSide, line: &ScriptLine) -> Command {
         let words = line.words.iter().map(|word| {
             side.kept.iter().fold(word.clone(), |word, (name, value)| {
@@ -208,7 +208,7 @@ impl Transcript {
     }
 }
 
-/// What a line printed, comparable.
+/// Normalizes a command's output for comparison.
 fn printed(side: &TranscriptSide, line: &ScriptLine, seen: &WatchOutput) -> LineOutput {
     let text = |bytes: &[u8]| {
         let text = String::from_utf8_lossy(bytes).into_owned();
@@ -218,8 +218,8 @@ fn printed(side: &TranscriptSide, line: &ScriptLine, seen: &WatchOutput) -> Line
     LineOutput { code: seen.code, stdout: text(&seen.stdout), stderr: text(&seen.stderr) }
 }
 
-/// A kept value by its name, also where it is a number in hexadecimal digits and stands in decimal
-/// ones.
+/// Replaces a captured value with its name. A long hexadecimal value is also replaced in its
+/// decimal form.
 fn named(text: String, name: &str, value: &str) -> String {
     if value.is_empty() {
         return text;
@@ -256,7 +256,7 @@ fn difference(theirs: &LineOutput, ours: &LineOutput) -> String {
     text
 }
 
-/// Lines that are there once more than in the other.
+/// Returns the lines of `of` that have no counterpart in `other`, counting duplicates.
 fn lacking(of: &[String], other: &[String]) -> Vec<String> {
     let mut other = other.to_vec();
     let mut lacking = Vec::new();

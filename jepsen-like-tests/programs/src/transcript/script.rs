@@ -1,62 +1,63 @@
-//! A script of command lines.
+//! The format of transcript scripts.
 //!
 //! ```text
-//!   == NAME              a section; after a comma, what it needs
-//!   file NAME … end      a file that the lines of its section name
-//!   $ …                  a command line, without the program; before its words variables of its
-//!                        environment ("NAME=its value"), behind them a file that it reads
-//!                        (<NAME), and a name for the n-th word that it prints (=> NAME n)
-//!   & …                  one that goes on beside those that follow, until …
-//!   end watches          … all of them are ended
-//!   & … => nothing       a watch that must print nothing; any other watch must print something
-//!   {NAME}               what an earlier line printed
+//! == NAME            a section; its requirements follow after a comma
+//! file NAME … end    a file that the commands of the section can use
+//! $ …                a command, without the program name. It may start with environment
+//!                    variables ("NAME=value"), and end with an input file (<NAME) and a
+//!                    name that captures the n-th word of its output (=> NAME n)
+//! & …                a watch, which keeps running during the following commands
+//! end watches        stops all watches
+//! & … => nothing     a watch that must print nothing; any other watch must print something
+//! {NAME}             a value captured from an earlier command
 //! ```
 //!
-//! Must not know: how the lines are run.
+//! Must not know: how the commands are run.
 
 use anyhow::{Context, Result, bail};
 
-/// Lines that belong together.
+/// A group of related script lines.
 #[derive(Debug, Default, Clone)]
 pub struct Section {
-    /// Its name.
+    /// The name of the section.
     pub name: String,
-    /// What it needs besides a server; may be empty.
+    /// The section's requirements other than a server. May be empty.
     pub needs: String,
-    /// Files that its lines name, with their text.
+    /// The files that the section's commands use, with their contents.
     pub files: Vec<(String, String)>,
-    /// What is done, in order.
+    /// The steps to run, in order.
     pub steps: Vec<ScriptStep>,
 }
 
 /// One line of a section.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum ScriptStep {
-    /// A command line that ends by itself.
+    /// A command that runs to completion.
     Run(ScriptLine),
-    /// One that goes on beside those that follow.
+    /// A watch command that keeps running during the following steps.
     Watch(ScriptLine),
-    /// Those that go on are ended.
+    /// Stops all running watches.
     End,
 }
 
 /// A command line, without the program.
 #[derive(Debug, Default, Clone, PartialEq, Eq)]
 pub struct ScriptLine {
-    /// Variables of its environment.
+    /// The command's environment variables.
     pub variables: Vec<(String, String)>,
-    /// Its words.
+    /// The command's arguments.
     pub words: Vec<String>,
-    /// The file it reads.
+    /// The file to use as standard input.
     pub input: Option<String>,
-    /// A name, and which word of its output is kept under it, counted from one.
+    /// The name under which to capture a word of the output, and that word's position, counting
+    /// from 1.
     pub keeps: Option<(String, usize)>,
     /// Whether the line is a watch that must print nothing.
     pub is_silent: bool,
 }
 
 impl Section {
-    /// Its command lines.
+    /// Returns the section's commands.
     pub fn lines(&self) -> impl Iterator<Item = &ScriptLine> {
         self.steps.iter().filter_map(|step| match step {
             ScriptStep::Run(line) | ScriptStep::Watch(line) => Some(line),
@@ -90,7 +91,7 @@ impl ScriptLine {
         Ok(line)
     }
 
-    /// The line as it is shown.
+    /// Formats the command for messages.
     #[must_use]
     pub fn shown(&self) -> String {
         let variables = self.variables.iter().map(|(name, value)| format!("{name}={value:?} "));
@@ -98,9 +99,9 @@ impl ScriptLine {
     }
 }
 
-/// Reads a script.
+/// Parses a script.
 ///
-/// *Errors*: a line that stands nowhere, or a watch that its section does not end.
+/// *Errors*: a line is malformed or outside a section, or a section does not stop its watches.
 pub fn parse(text: &str) -> Result<Vec<Section>> {
     let mut sections: Vec<Section> = Vec::new();
     let mut lines = text.lines();
@@ -140,7 +141,7 @@ pub fn parse(text: &str) -> Result<Vec<Section>> {
     Ok(sections)
 }
 
-/// Words between spaces; quotes at a word's ends hold spaces together.
+/// Splits a line at spaces, keeping quoted words together.
 fn words(line: &str) -> Vec<String> {
     let mut words = Vec::new();
     let mut rest = line.trim();

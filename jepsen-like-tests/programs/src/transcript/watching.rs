@@ -1,4 +1,4 @@
-//! Command lines that go on until they are ended: `get -w`.
+//! Runs commands that continue until they are stopped, such as `get -w`.
 //!
 //! Invariant: the watches are stopped once every expected first line has arrived, both sides have
 //! printed the same number of lines, and the output has paused. A timeout also stops them.
@@ -17,25 +17,25 @@ use crate::pause;
 
 /// The longest wait for a watch's first line, and for both sides to print equally many lines.
 const OUTPUT_TIMEOUT: Duration = Duration::from_secs(60);
-/// Nothing more comes from a watch that says nothing for so long.
+/// How long a watch must be silent for its output to count as complete.
 const QUIET: Duration = Duration::from_millis(500);
 
-/// One line that goes on, on both sides.
+/// One watch command, running on both sides.
 #[derive(Debug)]
 pub(super) struct WatchPair {
-    /// The line.
+    /// The script line of the watch.
     pub(super) line: ScriptLine,
     sides: [RunningCommand; 2],
 }
 
-/// What one side's line printed.
+/// The result of a command on one side.
 #[derive(Debug)]
 pub(super) struct WatchOutput {
-    /// How it ended; `None` when it had to be ended.
+    /// The exit code, or `None` if the command had to be killed.
     pub(super) code: Option<i32>,
-    /// Its output.
+    /// The standard output.
     pub(super) stdout: Vec<u8>,
-    /// Its complaints.
+    /// The standard error.
     pub(super) stderr: Vec<u8>,
 }
 
@@ -112,14 +112,14 @@ impl WatchPair {
         [self.sides[0].lines(), self.sides[1].lines()]
     }
 
-    /// Ends both sides; what they printed, the real one's first.
+    /// Stops the watch on both sides and returns their output, the reference server's first.
     pub(super) async fn end(self) -> Result<[WatchOutput; 2]> {
         let [theirs, ours] = self.sides;
         Ok([theirs.end().await?, ours.end().await?])
     }
 }
 
-/// Waits until all have printed the same number of lines on both sides and are quiet.
+/// Waits until every watch has printed the same number of lines on both sides and is quiet.
 pub(super) async fn settle(watches: &mut [WatchPair]) {
     let deadline = Instant::now() + OUTPUT_TIMEOUT;
     let counts = |watches: &[WatchPair]| watches.iter().map(WatchPair::lines).collect::<Vec<_>>();

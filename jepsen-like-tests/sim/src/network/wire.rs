@@ -1,10 +1,11 @@
-//! One member's way to another: calls, and streams as TCP would carry them.
+//! The simulated link from one member to another. It carries unary calls, and streams with TCP
+//! semantics.
 //!
-//! Invariants: a stream's messages come in order and whole; when its connection breaks, both ends
-//! hear of it, each after what had reached it before. A cut link holds messages back, as TCP sends
-//! them again; if it lasts, the connection breaks.
+//! Invariants: the messages of a stream arrive complete and in order. When a connection breaks,
+//! each end sees the failure after the messages that it had already received. A cut link delays
+//! messages, like TCP retransmission, and breaks the connection if the cut lasts.
 //!
-//! Must not know: what is carried.
+//! Must not know: the content of the messages.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -27,10 +28,10 @@ use crate::observer::Observer;
 /// The time between two heartbeats of a leader.
 const HEARTBEAT: Duration = Duration::from_millis(100);
 
-/// See the module's page.
+/// A simulated link from one process to the member `to`.
 pub(crate) struct Link {
     pub(crate) shared: Arc<SharedNetwork>,
-    /// Of the process that speaks.
+    /// The observer of the sending process.
     pub(crate) observer: Arc<Observer>,
     pub(crate) to: usize,
 }
@@ -44,7 +45,7 @@ struct Connection {
 }
 
 impl Connection {
-    /// A connection that also breaks when one of the processes dies.
+    /// Creates a connection that also breaks when either of the two processes dies.
     fn new(ends: [Arc<Observer>; 2]) -> (Self, TaskGuard) {
         let connection = Self { broken: Arc::new(channel::Sender::new(false)) };
         let watched = connection.clone();
@@ -74,7 +75,7 @@ impl Connection {
     }
 }
 
-/// Ends a task with its owner.
+/// A guard that aborts a task when it is dropped.
 struct TaskGuard(AbortHandle);
 
 impl Drop for TaskGuard {
@@ -95,7 +96,7 @@ struct Way {
 }
 
 impl Way {
-    /// The messages as they come out at the other end.
+    /// Transmits `items` and returns the stream of messages as the receiver sees them.
     fn carry<T: Send + 'static>(
         self,
         items: BoxStream<'static, T>,
@@ -128,7 +129,8 @@ impl Way {
         }
     }
 
-    /// Sends each item as it comes, each to arrive after the one before it.
+    /// Sends each item as soon as it is available, and schedules it to arrive no earlier than the
+    /// previous item.
     async fn send<T>(
         self,
         mut items: BoxStream<'static, T>,
@@ -139,7 +141,7 @@ impl Way {
             let fate = self.shared.fate(self.from, self.to);
             let arrives = last.max(Instant::now() + fate.latency);
             last = arrives;
-            // TCP sends a lost segment again, later: the stream stalls.
+            // TCP retransmits a lost segment after a delay, so the stream stalls.
             let arrives = if fate.is_lost { arrives + fate.patience / 4 } else { arrives };
             last = last.max(arrives);
             if sender.send(InTransit { item, arrives, breaks: fate.is_reset }).is_err() {
@@ -148,7 +150,7 @@ impl Way {
         }
     }
 
-    /// Waits while the link is cut; false when that took too long.
+    /// Waits while the link is cut. Returns false if the wait times out.
     async fn passes(&self) -> bool {
         let is_cut = || self.shared.is_cut(self.from, self.to);
         if !is_cut() {
@@ -180,7 +182,7 @@ impl Link {
         (way, back)
     }
 
-    /// Finds the receiver of a stream.
+    /// Connects to the target member and returns its handler and observer.
     async fn connect(&self) -> Result<(Arc<dyn PeerHandler>, Arc<Observer>), PeerError> {
         let from = self.observer.process.member;
         let fate = self.shared.fate(from, self.to);
@@ -209,7 +211,7 @@ impl Link {
             shared.inspect(to, &mut request);
             request
         });
-        // The handler answers with its stream only when the first request is there.
+        // The handler returns its response stream only after the first request has arrived.
         let requests = requests.boxed();
         let answering = tokio::spawn(async move { handler.append(requests).await });
         let _given_up_with_this = TaskGuard(answering.abort_handle());
@@ -278,7 +280,7 @@ impl PeerHandler for Link {
     calls! {
         pre_vote(VoteRequest) -> VoteResponse, repeated: true;
         transfer_leader(TransferLeaderRequest) -> TransferLeaderResponse, repeated: true;
-        // A command that comes twice is two commands: no transport may repeat it.
+        // A duplicated proposal would be applied twice, so no transport may repeat it.
         propose(ProposeRequest) -> ProposeResponse, repeated: false;
         read_index(ReadIndexRequest) -> ReadIndexResponse, repeated: true;
     }
@@ -310,7 +312,7 @@ impl PeerHandler for Link {
         });
         async move {
             let mut answer = self.call("hello", true, &request, call).await?;
-            // Only the word of a leader about committed members ends a member.
+            // A member stops only when a leader reports a committed membership without it.
             answer.members_committed &= !self.shared.world.plants(Canary::SilentRemoval);
             Ok(answer)
         }

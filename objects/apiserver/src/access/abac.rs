@@ -1,7 +1,7 @@
-//! The authorizer of the mode ABAC: decides by a file of policies, one JSON object in each line.
+//! The ABAC authorizer, which decides from a policy file with one JSON object per line.
 //!
-//! Compat: kube-apiserver's file, older lines without a version among them. Invariant: the file is
-//! read at the start alone.
+//! Compat: the file format is kube-apiserver's, including legacy lines without a version.
+//! Invariant: the file is read only at startup.
 
 use std::path::Path;
 use std::path::PathBuf;
@@ -21,7 +21,7 @@ const KIND: &str = "Policy";
 const ALL: &str = "*";
 const READING: [&str; 3] = ["get", "list", "watch"];
 
-/// The policies of a file.
+/// The policies of an ABAC policy file.
 #[derive(Debug, Default)]
 pub struct AbacPolicies(Vec<AbacPolicy>);
 
@@ -45,7 +45,7 @@ pub enum InvalidPolicy {
     Kind { kind: String, version: String },
 }
 
-/// One policy. An empty string matches nothing, `*` everything.
+/// One ABAC policy. An empty string matches nothing, and `*` matches everything.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
 struct AbacPolicy {
@@ -101,7 +101,8 @@ impl AbacPolicy {
         self
     }
 
-    /// Compat: in a line without a version, what is left out matches everything.
+    /// Converts a legacy policy. Compat: in a line without a version, an omitted field matches
+    /// everything.
     fn before_versions(mut self) -> Self {
         if self.user.is_empty() && self.group.is_empty() {
             ALL.clone_into(&mut self.group);

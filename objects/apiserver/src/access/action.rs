@@ -6,44 +6,47 @@ use super::user::User;
 use crate::selector::FieldTerm;
 use crate::status::{Status, quoted};
 
-/// A user and the operation that they request.
+/// A user and the operation that the user requests.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Action<'a> {
     pub(crate) user: &'a User,
-    /// As roles grant it: `list`, `impersonate`; for a page, the method in lower case.
+    /// The verb as RBAC rules name it, such as `list` or `impersonate`. For a non-resource path,
+    /// the verb is the HTTP method in lower case.
     pub(crate) verb: &'a str,
     pub(crate) object: ActionObject<'a>,
 }
 
-/// What an action is done to.
+/// The target of an action.
 #[derive(Debug, Clone, Copy)]
 pub(crate) enum ActionObject<'a> {
-    /// Objects of a resource.
+    /// One or more objects of an API resource.
     Resource(ActedOn<'a>),
-    /// A path that names no resource.
+    /// A non-resource path, such as `/healthz`.
     Page(&'a str),
 }
 
-/// The objects of a resource that an action is done to. Empty texts stand for what is not named.
+/// The resource attributes of an action. An empty string means that the request does not specify
+/// the attribute.
 #[derive(Debug, Clone, Copy, Default)]
 pub(crate) struct ActedOn<'a> {
     pub(crate) group: &'a str,
     pub(crate) resource: &'a str,
-    /// As `log`.
+    /// The subresource, such as `log`.
     pub(crate) subresource: &'a str,
     pub(crate) namespace: &'a str,
     pub(crate) name: &'a str,
-    /// What the selected objects have in their fields.
+    /// The terms of the request's field selector.
     pub(crate) fields: &'a [FieldTerm],
 }
 
 impl<'a> Action<'a> {
-    /// Something that is done to objects of a resource.
+    /// Creates an action on objects of a resource.
     pub(crate) fn on(user: &'a User, verb: &'a str, objects: ActedOn<'a>) -> Self {
         Action { user, verb, object: ActionObject::Resource(objects) }
     }
 
-    /// The namespace that it is done in; empty when in none or in all.
+    /// Returns the namespace of the action, or an empty string if the action is cluster-scoped or
+    /// spans all namespaces.
     pub(crate) fn namespace(&self) -> &'a str {
         match self.object {
             ActionObject::Resource(objects) => objects.namespace,
@@ -73,7 +76,7 @@ impl<'a> Action<'a> {
                 (objects, format!("User {user} cannot {what}"))
             }
         };
-        // Compat: nothing that could be taken for HTML.
+        // Compat: escape the characters that a browser could interpret as HTML.
         let mut text = sentence.replace('&', "&amp;").replace('<', "&lt;").replace('>', "&gt;");
         if !why.is_empty() {
             text.push_str(": ");

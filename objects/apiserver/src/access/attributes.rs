@@ -1,7 +1,7 @@
 //! The attributes of a request: its user, verb and resource.
 //!
-//! Invariant: computed once per request. Authorizers, metrics and handlers read the same value, so
-//! they cannot disagree about the resource or the verb.
+//! Invariant: the attributes are computed once per request. Authorizers, metrics and handlers read
+//! the same value, so they cannot disagree about the resource or the verb.
 
 use std::borrow::Cow;
 use std::sync::Arc;
@@ -14,7 +14,7 @@ use super::path::{Path, ResourcePath, why_no_segment};
 use super::user::User;
 use crate::selector::{FieldSelector, FieldTerm};
 
-/// What is asked of a resource.
+/// The operation that a request performs on a resource.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Verb {
     Get,
@@ -28,7 +28,7 @@ pub(crate) enum Verb {
 }
 
 impl Verb {
-    /// As discovery lists it and roles grant it.
+    /// Returns the verb's name as used in discovery and in RBAC rules.
     fn name(self) -> &'static str {
         match self {
             Verb::Get => "get",
@@ -42,7 +42,7 @@ impl Verb {
         }
     }
 
-    /// What a method asks for, whether or not the resource has it.
+    /// Maps an HTTP method and path to a verb, whether or not the resource supports that verb.
     fn asked(method: &Method, path: &ResourcePath, watch: bool) -> Option<Self> {
         let is_named = path.name.is_some();
         Some(match *method {
@@ -59,7 +59,7 @@ impl Verb {
         })
     }
 
-    /// Whether a path of this shape takes the method that asks for it.
+    /// Returns whether this verb is valid for the HTTP method and the shape of the path.
     fn fits(self, method: &Method, path: &ResourcePath) -> bool {
         let is_named = path.name.is_some();
         match self {
@@ -71,36 +71,38 @@ impl Verb {
     }
 }
 
-/// What the query of a request says of the objects that it asks for.
+/// The query parameters that affect a request's attributes.
 #[derive(Debug, Clone, Copy, Default)]
 pub(crate) struct QuerySelection<'a> {
-    /// `watch`
+    /// The `watch` parameter.
     pub(crate) watch: bool,
-    /// `fieldSelector`
+    /// The `fieldSelector` parameter.
     pub(crate) fields: &'a str,
 }
 
-/// Finds the resource of a group, a version and a name in paths, if it is served.
+/// A function that looks up a served resource by group, version and plural name.
 pub(crate) type FindServed<'a> = &'a dyn Fn(&str, &str, &str) -> Option<Arc<ResourceFacts>>;
 
-/// The owner of a request and what the request is about.
+/// The user, target and verb of a request.
 #[derive(Debug)]
 pub(crate) struct Attributes {
     pub(crate) user: Arc<User>,
-    /// Group, version, resource, subresource, namespace and name; or the path of a page.
+    /// The parsed path: either group, version, resource, subresource, namespace and name, or a
+    /// non-resource path.
     pub(crate) path: Path,
-    /// The resource that the path names. None for pages and for what is not served.
+    /// The resource that the path names. `None` for non-resource paths and for resources that are
+    /// not served.
     pub(crate) facts: Option<Arc<ResourceFacts>>,
-    /// What is asked of that resource. None when it does not have it.
+    /// The requested verb. `None` if the resource does not support the verb.
     pub(crate) verb: Option<Verb>,
-    /// What the user must have a right to, whether or not it is served.
+    /// The verb that the user must be authorized for, whether or not the resource is served.
     right: Cow<'static, str>,
-    /// The fields of the objects that are selected.
+    /// The terms of the request's field selector.
     fields: Vec<FieldTerm>,
 }
 
 impl Attributes {
-    /// Of a request.
+    /// Computes the attributes of a request.
     pub(crate) fn new(
         user: Arc<User>,
         method: &Method,
@@ -130,7 +132,7 @@ impl Attributes {
         Attributes { user, path, facts, verb, right, fields }
     }
 
-    /// What the user must be allowed to do.
+    /// Returns the action that the user must be authorized to perform.
     pub(crate) fn action(&self) -> Action<'_> {
         let object = match &self.path {
             Path::Page(path) => ActionObject::Page(path),
@@ -151,7 +153,8 @@ impl Attributes {
         }
     }
 
-    /// Compat: permission for one object also covers lists and watches that select it by name.
+    /// Returns the object name from the field selector, if any. Compat: permission for one object
+    /// also covers lists and watches that select the object by name.
     fn selected_name(&self) -> &str {
         let is_name = |term: &&FieldTerm| term.equal && term.field == "metadata.name";
         let reads = ["list", "watch"].contains(&&*self.right);
@@ -161,10 +164,12 @@ impl Attributes {
     }
 }
 
-/// The resource that a path names, if it names it as it must be named.
+/// Looks up the resource that a path names. Returns `None` if the path does not match the
+/// resource's scope or subresources.
 fn served(find: FindServed<'_>, path: &ResourcePath) -> Option<Arc<ResourceFacts>> {
     let facts = find(&path.group, &path.version, &path.resource)?;
-    // Compat: an empty namespace is one too here; later it turns out to be missing.
+    // Compat: an empty namespace segment counts as a namespace here. A later step reports the
+    // namespace as missing.
     let shape = (facts.namespaced, path.in_namespace, &path.name);
     let fits = !matches!(shape, (false, true, _) | (true, false, Some(_)));
     let subresource = match path.subresource.as_deref() {
@@ -186,12 +191,12 @@ fn has(facts: &ResourceFacts, path: &ResourcePath, verb: Verb) -> bool {
             facts.subresource(name).is_some_and(|sub| sub.has_verb(verb.name()))
         }
     };
-    // Compat: all namespaces at once can be read, not written.
+    // Compat: a request across all namespaces can only list or watch.
     let everywhere = facts.namespaced && !path.in_namespace;
     listed && (!everywhere || matches!(verb, Verb::List | Verb::Watch))
 }
 
-/// Finds what is there from the start.
+/// Looks up a built-in resource.
 #[cfg(test)]
 pub(super) fn builtin(group: &str, version: &str, plural: &str) -> Option<Arc<ResourceFacts>> {
     schema::types::Schema::builtin().resource(group, version, plural).cloned()
@@ -201,7 +206,7 @@ pub(super) fn builtin(group: &str, version: &str, plural: &str) -> Option<Arc<Re
 mod tests {
     use super::*;
 
-    /// The resource and the verb, as far as there are such.
+    /// Returns the resource and the verb that a request resolves to, if any.
     fn shown(method: &Method, path: &str, watch: bool) -> (Option<String>, Option<Verb>) {
         let path = Path::parse(path).expect("no odd escapes");
         let selected = QuerySelection { watch, fields: "" };
@@ -217,12 +222,13 @@ mod tests {
         let deployments = || Some("deployments".to_owned());
         for (method, path, watch, verb) in [
             (&Method::GET, of_one, false, Some(Verb::Get)),
-            // One object is got, whatever the query says.
+            // A GET of a named object is a get, even with `watch` in the query.
             (&Method::GET, of_one, true, Some(Verb::Get)),
             (&Method::GET, of_all, false, Some(Verb::List)),
             (&Method::GET, of_all, true, Some(Verb::Watch)),
             (&Method::PATCH, of_one, false, Some(Verb::Patch)),
-            // Not in all namespaces at once, not without a name, not by this method.
+            // These are unsupported: a delete across all namespaces, an update without a name, and
+            // the OPTIONS method.
             (&Method::DELETE, of_all, false, None),
             (&Method::PUT, of_all, false, None),
             (&Method::OPTIONS, of_one, false, None),
@@ -231,7 +237,8 @@ mod tests {
         }
     }
 
-    /// `verb group resource subresource namespace name`, or `verb path`.
+    /// Formats the action to authorize as `verb group resource subresource namespace name`, or as
+    /// `verb path`.
     fn right(method: &Method, path: &str, watch: bool, fields: &str) -> String {
         let path = Path::parse(path).expect("no odd escapes");
         let selected = QuerySelection { watch, fields };
@@ -259,7 +266,7 @@ mod tests {
             (&Method::GET, "/api/v1/namespaces/a/pods/p/proxy/x/y", "", "get |pods|proxy|a|p"),
             (&Method::PUT, "/api/v1/namespaces/a", "", "update |namespaces||a|a"),
             (&Method::GET, "/api/v1/watch/namespaces/a/pods/p", "", "watch |pods||a|p"),
-            // Also of what is not served.
+            // Requests for resources that are not served need authorization too.
             (&Method::GET, "/apis/x/v1/things/t", "", "get x|things|||t"),
             (&Method::PUT, pods, "", "update |pods||a|"),
             (&Method::GET, pods, "metadata.name=p", "list |pods||a|p"),

@@ -1,9 +1,11 @@
-//! Authentication: by proxy headers, client certificate or bearer token; otherwise anonymous.
+//! Authenticates requests by proxy headers, client certificate or bearer token. A request without a
+//! credential is anonymous.
 //!
-//! Invariant: an invalid or unreadable credential is rejected, even if anonymous access is on.
-//! Compat: the order of kube-apiserver's authenticators.
+//! Invariant: an invalid or unreadable credential is rejected, even if anonymous access is enabled.
+//! Compat: the authenticators run in the same order as in kube-apiserver.
 //!
-//! Must not know: any sort of token whose owner stands in an object; each is a [`TokenCheck`].
+//! Must not know: token types that are backed by API objects. Each such type implements
+//! [`TokenCheck`].
 
 use std::sync::Arc;
 
@@ -17,7 +19,7 @@ use super::headers;
 use super::tokens::Tokens;
 use super::user::User;
 
-/// A credential that is wrong.
+/// The error for an invalid credential.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct BadCredential;
 
@@ -35,19 +37,20 @@ pub(crate) enum InvalidToken {
     Rejected(TokenRejection),
 }
 
-/// The owner of a token, and the requested audiences that it is valid for.
+/// The user that a token belongs to, and the requested audiences for which the token is valid.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct TokenOwner {
     pub(crate) user: User,
     pub(crate) audiences: Vec<String>,
 }
 
-/// Knows one sort of token.
+/// An authenticator for one type of bearer token.
 #[async_trait]
 pub(crate) trait TokenCheck: std::fmt::Debug + Send + Sync {
-    /// Whose token it is, if it is for one of the audiences. None for a token of another sort.
+    /// Returns the token's owner if the token is valid for one of the audiences. Returns `None` for
+    /// a token of another type.
     ///
-    /// *Errors*: what is wrong with a token of this sort.
+    /// *Errors*: the reason why a token of this type is invalid.
     async fn owner(
         &self,
         token: &str,
@@ -69,8 +72,8 @@ pub(crate) struct Authenticator {
 }
 
 impl Authenticator {
-    /// Accepts these tokens, and the certificates that these CAs signed.
-    /// With `request_headers`, proxies may name users.
+    /// Creates an authenticator that accepts the static `tokens` and certificates signed by
+    /// `client_cas`. If `request_headers` is set, front proxies may also identify users.
     pub(crate) fn new(
         tokens: Tokens,
         client_cas: ClientCaFiles,
@@ -81,12 +84,13 @@ impl Authenticator {
         Authenticator { tokens, checks, audiences, anonymous, client_cas, request_headers }
     }
 
-    /// The headers in which proxies name users.
+    /// Returns the configuration of the headers in which front proxies identify users.
     pub(crate) fn request_headers(&self) -> Option<&RequestHeaders> {
         self.request_headers.as_ref()
     }
 
-    /// The same with more sorts of tokens; `audiences` are the names of this server in them.
+    /// Adds authenticators for more token types. `audiences` are the audiences that identify this
+    /// server in those tokens.
     pub(crate) fn with_checks(
         self,
         checks: Vec<Arc<dyn TokenCheck>>,
@@ -95,8 +99,8 @@ impl Authenticator {
         Authenticator { checks, audiences, ..self }
     }
 
-    /// Authenticates a request. *Errors*: all its credentials are invalid, or a required one is
-    /// missing.
+    /// Authenticates a request. *Errors*: all credentials of the request are invalid, or a required
+    /// credential is missing.
     pub(crate) async fn user(
         &self,
         certificates: &ClientCertificates,
@@ -125,9 +129,10 @@ impl Authenticator {
         }
     }
 
-    /// Authenticates a token for one of the audiences; an empty list means this server.
+    /// Authenticates a token for one of the audiences. An empty list stands for this server's own
+    /// audiences.
     ///
-    /// *Errors*: what is wrong with the token, in Kubernetes' words.
+    /// *Errors*: the reason why the token is invalid, worded as in Kubernetes.
     pub(crate) async fn token(
         &self,
         token: &str,
@@ -155,7 +160,8 @@ impl Authenticator {
     }
 }
 
-/// Compat: the token ends at the next space, and two spaces after the scheme mean no token.
+/// Extracts the bearer token from an `Authorization` header. Compat: the token ends at the next
+/// space, and two spaces after the scheme mean that there is no token.
 fn bearer_token(authorization: &str) -> Option<&str> {
     let mut words = authorization.trim().split(' ');
     words.next().filter(|scheme| scheme.eq_ignore_ascii_case("bearer"))?;

@@ -1,9 +1,9 @@
-//! Authorization: calls the server's authorizers in the order of `--authorization-mode`.
+//! Authorizes requests by calling the server's authorizers in the order of `--authorization-mode`.
 //!
-//! Invariants: the first authorizer that allows an action decides; otherwise it is refused. Members
-//! of `system:masters` may do everything. Access reviews use the same decisions.
+//! Invariants: an action is allowed as soon as one authorizer allows it, and is denied otherwise.
+//! Members of `system:masters` may do everything. Access reviews use the same decisions.
 //!
-//! Must not know: what a role is, where roles are kept.
+//! Must not know: what a role is, where roles are stored.
 
 use std::fmt::Debug;
 use std::sync::Arc;
@@ -18,69 +18,72 @@ use super::rule::PolicyRule;
 use super::user::{MASTERS, User};
 use crate::status::Status;
 
-/// Pages that anonymous users may read when all authenticated users may do everything.
+/// The non-resource paths that anonymous users may read in `AlwaysAllow` mode.
 const OPEN_PAGES: [&str; 4] = ["healthz", "livez", "readyz", "version"];
-/// How long a request that is refused waits for the rules of a server that has just started.
+/// The maximum time that a request which is not yet allowed waits for a newly started server to
+/// load its authorization rules.
 const FILLED_WITHIN: Duration = Duration::from_secs(10);
 
-/// One way to decide what users may do.
+/// An authorization mode, which decides whether a user may perform an action.
 #[async_trait]
 pub(crate) trait Authorizer: Debug + Send + Sync {
-    /// As reasons name it: its mode in lower case.
+    /// Returns the name of the mode in lower case, as it appears in denial reasons.
     fn name(&self) -> &'static str;
 
-    /// Whether it allows an action. Asked for every request.
+    /// Returns whether this authorizer allows the action. Called for every request.
     fn allows(&self, action: &Action<'_>) -> bool;
 
-    /// Why it allows or refuses an action; empty if it gives no reason.
+    /// Returns the reason for allowing or denying the action, or an empty string if there is no
+    /// reason to report.
     fn reason(&self, action: &Action<'_>) -> String;
 
-    /// The rules that a user has in a namespace, as far as they can be listed.
+    /// Returns the rules that apply to a user in a namespace, as far as they can be listed.
     fn rules(&self, user: &User, namespace: &str) -> KnownRules;
 
-    /// Waits until it knows its rules.
+    /// Waits until this authorizer has loaded its rules.
     async fn filled(&self) {}
 }
 
-/// The rules that a user has.
+/// The authorization rules that apply to a user.
 #[derive(Debug, Default, PartialEq, Eq)]
 pub(crate) struct KnownRules {
     pub(crate) rules: Vec<PolicyRule>,
-    /// What kept others from being listed.
+    /// The errors that prevented further rules from being listed.
     pub(crate) errors: Vec<String>,
-    /// Whether there may be more.
+    /// Whether the user may have rules that are not listed.
     pub(crate) is_incomplete: bool,
 }
 
-/// What the authorizers say of an action, and why.
+/// The authorizers' decision on an action, with its reason.
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) struct Verdict {
     pub(crate) is_allowed: bool,
-    /// Empty if no reason was given.
+    /// The reason for the decision. Empty if no authorizer gave a reason.
     pub(crate) reason: String,
 }
 
-/// The authorizers of a server.
+/// The ordered chain of a server's authorizers.
 #[derive(Debug)]
 pub(crate) struct Authorizers {
     chain: Vec<Arc<dyn Authorizer>>,
-    /// Whether authenticated users may do everything, and anonymous ones nothing.
+    /// Whether the chain includes `AlwaysAllow`, which allows everything for authenticated users
+    /// but does not admit anonymous users.
     is_open: bool,
 }
 
 impl Authorizers {
-    /// These, in their order.
+    /// Creates a chain that consults the given authorizers in order.
     pub(crate) fn new(chain: Vec<Arc<dyn Authorizer>>) -> Self {
         let is_open = chain.iter().any(|one| one.name() == AlwaysAllow.name());
         Authorizers { chain, is_open }
     }
 
-    /// Whether an action is allowed.
+    /// Returns whether any authorizer allows the action.
     pub(crate) fn allow(&self, action: &Action<'_>) -> bool {
         action.user.is_in(MASTERS) || self.chain.iter().any(|one| one.allows(action))
     }
 
-    /// The same with the reason, in Kubernetes' words.
+    /// Returns the decision on an action together with its reason, worded as in Kubernetes.
     pub(crate) fn verdict(&self, action: &Action<'_>) -> Verdict {
         if action.user.is_in(MASTERS) {
             return Verdict { is_allowed: true, reason: String::new() };
@@ -98,7 +101,7 @@ impl Authorizers {
         Verdict { is_allowed: false, reason: reasons.join("\n") }
     }
 
-    /// Lets an action pass. *Errors*: 403.
+    /// Checks that an action is allowed. *Errors*: 403.
     pub(crate) fn check(&self, action: &Action<'_>) -> Result<(), Status> {
         if self.allow(action) {
             return Ok(());
@@ -109,9 +112,10 @@ impl Authorizers {
         }
     }
 
-    /// Refuses anonymous users if all authenticated users may do everything. *Errors*: 401.
+    /// Rejects anonymous users in `AlwaysAllow` mode, except on the health and version paths.
+    /// *Errors*: 401.
     ///
-    /// Compat: there, kube-apiserver takes no anonymous requests.
+    /// Compat: kube-apiserver disables anonymous authentication in that mode.
     pub(crate) fn check_known(&self, asked: &Attributes) -> Result<(), Status> {
         if self.is_open && !asked.user.is_authenticated() && !is_open_page(&asked.action()) {
             return Err(Status::unauthorized());
@@ -119,7 +123,8 @@ impl Authorizers {
         Ok(())
     }
 
-    /// Lets a request pass. *Errors*: 403; 503 when the rules are not there to be asked.
+    /// Authorizes a request. *Errors*: 403 if the request is denied; 503 if the authorization rules
+    /// have not been loaded in time.
     pub(crate) async fn authorize(&self, asked: &Attributes) -> Result<(), Status> {
         let action = asked.action();
         if self.allow(&action) {
@@ -133,7 +138,7 @@ impl Authorizers {
         self.check(&action)
     }
 
-    /// Waits until all rules are known. *Errors*: 503 when that takes too long.
+    /// Waits until all authorizers have loaded their rules. *Errors*: 503 if the wait times out.
     pub(crate) async fn ready(&self) -> Result<(), Status> {
         let filled = tokio::time::timeout(FILLED_WITHIN, self.filled()).await;
         let why = "the access rules have not been read from the store yet";
@@ -146,7 +151,7 @@ impl Authorizers {
         }
     }
 
-    /// The rules that a user has in a namespace.
+    /// Returns the rules that apply to a user in a namespace, from all authorizers.
     pub(crate) fn rules(&self, user: &User, namespace: &str) -> KnownRules {
         let mut all = KnownRules::default();
         for one in &self.chain {
@@ -165,7 +170,7 @@ fn is_open_page(action: &Action<'_>) -> bool {
     OPEN_PAGES.contains(&first)
 }
 
-/// Allows everything.
+/// An authorizer that allows every action.
 #[derive(Debug)]
 pub(crate) struct AlwaysAllow;
 
@@ -192,7 +197,7 @@ impl Authorizer for AlwaysAllow {
     }
 }
 
-/// Allows nothing.
+/// An authorizer that allows no action.
 #[derive(Debug)]
 pub(crate) struct AlwaysDeny;
 

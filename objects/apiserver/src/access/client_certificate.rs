@@ -1,8 +1,9 @@
 //! Authenticates the certificate that a client presented in the TLS handshake.
 //!
-//! Invariants: an untrusted certificate does not fail the handshake, but does not authenticate; a
-//! result is reused only until the CAs are reloaded, or a certificate begins or expires.
-//! Compat: kube-apiserver's x509 authenticator, which verifies the chain for every request.
+//! Invariants: an untrusted certificate does not fail the handshake, but does not authenticate the
+//! client. A verification result is reused only until the CAs are reloaded or a certificate becomes
+//! valid or expires. Compat: kube-apiserver's x509 authenticator, which verifies the chain for
+//! every request.
 
 use std::ops::Range;
 use std::sync::Arc;
@@ -23,7 +24,8 @@ use rustls::{CertificateError, DigitallySignedStruct, DistinguishedName, Error, 
 use super::authn::BadCredential;
 use super::user::{CREDENTIAL_ID, User};
 
-/// The files of the CAs that sign certificates of users and of proxies. There may be none.
+/// The reloadable CA bundles that sign the certificates of users and of front proxies. Either
+/// bundle may be empty.
 #[derive(Debug, Clone)]
 pub(crate) struct ClientCaFiles {
     pub(crate) users: Arc<Reloading<TrustedCertificates>>,
@@ -36,7 +38,7 @@ impl ClientCaFiles {
     }
 }
 
-/// The content of those files at one time.
+/// A snapshot of the CA bundles for users and front proxies.
 #[derive(Debug)]
 pub(crate) struct ClientCas {
     users: Arc<TrustedCertificates>,
@@ -44,24 +46,25 @@ pub(crate) struct ClientCas {
 }
 
 impl ClientCas {
-    /// Whether no file was reloaded between the two.
+    /// Returns whether neither CA file was reloaded between the two snapshots.
     pub(crate) fn is_same(&self, other: &Self) -> bool {
         Arc::ptr_eq(&self.users, &other.users) && Arc::ptr_eq(&self.proxies, &other.proxies)
     }
 }
 
-/// What a certificate proves at one time.
+/// The result of verifying a client certificate at one point in time.
 #[derive(Debug)]
 pub(crate) struct CertificateVerdict {
-    /// The user; `None` without a certificate or without a common name.
+    /// The authenticated user. `None` if there is no certificate or the certificate has no common
+    /// name.
     pub(super) user: Result<Option<User>, BadCredential>,
-    /// The common name, if the CA of the front proxies signed the certificate.
+    /// The certificate's common name, if the front proxy CA signed the certificate.
     pub(super) proxy_name: Option<String>,
     valid_during: Range<i64>,
     cas: ClientCas,
 }
 
-/// The certificates of one connection.
+/// The client certificate chain of one connection, with the cached verification result.
 #[derive(Debug, Default)]
 pub(crate) struct ClientCertificates {
     chain: Vec<CertificateDer<'static>>,
@@ -73,7 +76,7 @@ impl ClientCertificates {
         ClientCertificates { chain: chain.unwrap_or_default().to_vec(), ..Self::default() }
     }
 
-    /// Verifies the chain, unless the last result still holds.
+    /// Verifies the chain, or returns the cached result if that result is still valid.
     pub(super) fn verify(&self, cas: ClientCas, now: UnixTime) -> Arc<CertificateVerdict> {
         let (mut cached, second) = (self.verdict.lock(), seconds(now));
         if let Some(verdict) = cached.as_ref()
@@ -93,7 +96,7 @@ impl ClientCertificates {
         let user = match (self.chain.first(), as_user) {
             (Some(leaf), Some(Ok(subject))) => user_of(&subject, leaf),
             (_, Some(Err(_))) => Err(BadCredential),
-            // Compat: without a client CA, certificates are not a way to authenticate.
+            // Compat: without a client CA, certificates are ignored for authentication.
             _ => Ok(None),
         };
         let proxy_name = as_proxy.and_then(Result::ok).map(|it| it.common_name().to_owned());
@@ -131,12 +134,13 @@ fn user_of(subject: &Subject, leaf: &[u8]) -> Result<Option<User>, BadCredential
     Ok(Some(User { name, uid, groups, extra }.authenticated()))
 }
 
-/// Accepts any certificate whose key the client holds. The chain is verified with the requests,
-/// which can be answered with 401.
+/// A TLS verifier that accepts any certificate whose private key the client holds. The chain is
+/// verified later for each request, so that a failure can be reported as 401.
 #[derive(Debug)]
 pub(crate) struct AnyCertificate {
     provider: CryptoProvider,
-    /// Go's clients present a certificate only to a server that names its CA.
+    /// The CA names advertised in the handshake. Go clients present a certificate only to a server
+    /// that advertises the certificate's CA.
     ca_names: Vec<DistinguishedName>,
 }
 

@@ -1,7 +1,8 @@
-//! Users in request headers: how a proxy in front of this server names them, and how this server
-//! names them to the servers behind it.
+//! Request header authentication: reads the user from the headers that a front proxy sets, and sets
+//! the same kind of headers on requests to aggregated API servers.
 //!
-//! Invariant: headers count only on a connection whose certificate the proxies' CA signed.
+//! Invariant: the headers are trusted only on a connection whose certificate was signed by the
+//! front proxy CA.
 
 use std::path::PathBuf;
 
@@ -15,34 +16,35 @@ const UID: &str = "X-Remote-Uid";
 const GROUP: &str = "X-Remote-Group";
 const EXTRA: &str = "X-Remote-Extra-";
 
-/// Which proxies may name users, and in which headers: the flags `--requestheader-*`.
+/// The `--requestheader-*` flags, which define the trusted front proxies and the headers in which
+/// they identify users.
 #[derive(Debug, Clone, Default)]
 pub struct RequestHeaders {
-    /// The file of the CAs that sign the certificates of proxies.
+    /// The path of the CA bundle that signs the certificates of front proxies.
     pub ca: PathBuf,
-    /// The common names of those certificates; an empty list allows any name.
+    /// The common names allowed in front proxy certificates. An empty list allows any name.
     pub allowed_names: Vec<String>,
-    /// Headers with the user's name; the first that has a value counts.
+    /// The headers that carry the user name. The first header with a value is used.
     pub user: Vec<String>,
-    /// The same for the uid.
+    /// The headers that carry the user's UID. The first header with a value is used.
     pub uid: Vec<String>,
-    /// Headers with groups; all of them count.
+    /// The headers that carry the user's groups. The values of all these headers are used.
     pub group: Vec<String>,
-    /// What the names of headers with extra values begin with.
+    /// The name prefixes of the headers that carry the user's extra values.
     pub extra_prefixes: Vec<String>,
 }
 
 impl RequestHeaders {
-    /// The headers that Kubernetes' own servers send.
+    /// Returns the standard `X-Remote-*` headers that Kubernetes' own servers send.
     pub(crate) fn standard() -> Self {
         let [user, uid, group, extra_prefixes] =
             [USER, UID, GROUP, EXTRA].map(|name| vec![name.to_owned()]);
         Self { user, uid, group, extra_prefixes, ..Self::default() }
     }
 
-    /// The user that the headers name, if they name one.
+    /// Returns the user that the headers identify, if any.
     pub(super) fn user(&self, headers: &HeaderMap) -> Result<Option<User>, UnreadableHeader> {
-        // Compat: only the first value of each header counts, even if it is empty.
+        // Compat: only the first value of each header is used, even if that value is empty.
         let first = |names: &[String]| {
             let mut values = names.iter().map(|name| headers::first(headers, name));
             values.find(|value| *value != Ok("")).unwrap_or(Ok("")).map(str::to_owned)
@@ -59,7 +61,7 @@ impl RequestHeaders {
         Ok(Some(User { name, uid: first(&self.uid)?, groups, extra }.authenticated()))
     }
 
-    /// Whether a header is one of these.
+    /// Returns whether `header` is one of the configured identity headers.
     pub(crate) fn contains(&self, header: &HeaderName) -> bool {
         let mut names = self.user.iter().chain(&self.uid).chain(&self.group);
         names.any(|name| header == name.as_str()) || self.extra_key(header).is_some()
@@ -73,7 +75,8 @@ impl RequestHeaders {
     }
 }
 
-/// Adds the standard headers that name a user. *Errors*: no header can carry one of the values.
+/// Adds the standard headers that identify `user`. *Errors*: one of the values is not valid in an
+/// HTTP header.
 pub(crate) fn name_user(user: &User, headers: &mut HeaderMap) -> Result<(), http::Error> {
     let mut add = |name: &str, value: &str| -> Result<(), http::Error> {
         headers.try_append(HeaderName::try_from(name)?, HeaderValue::try_from(value)?)?;

@@ -1,7 +1,8 @@
-//! Reads the headers that carry credentials or name users.
+//! Reads the headers that carry credentials or identify users.
 //!
-//! Invariant: a value is UTF-8, as clients in Go send it, or the request is rejected. Skipping a
-//! value would run the request as another user. `HeaderValue::to_str` accepts only ASCII.
+//! Invariant: a header value must be UTF-8, as Go clients send it, or the request is rejected.
+//! Skipping a value would run the request as another user. `HeaderValue::to_str` is not enough
+//! because it accepts only ASCII.
 
 use std::collections::BTreeMap;
 
@@ -9,11 +10,11 @@ use http::{HeaderMap, HeaderName, HeaderValue};
 
 use super::path::decode_bytes;
 
-/// A header that is not UTF-8.
+/// The error for a header that is not valid UTF-8.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct UnreadableHeader;
 
-/// Returns the text of a value.
+/// Decodes a header value as UTF-8.
 pub(crate) fn text(value: &HeaderValue) -> Result<&str, UnreadableHeader> {
     str::from_utf8(value.as_bytes()).map_err(|_| UnreadableHeader)
 }
@@ -28,7 +29,8 @@ pub(crate) fn all(headers: &HeaderMap, name: &str) -> Result<Vec<String>, Unread
     headers.get_all(name).iter().map(|value| text(value).map(str::to_owned)).collect()
 }
 
-/// Returns a user's extra values, sorted by key. `key_of` finds the escaped key in a header's name.
+/// Returns a user's extra values, sorted by key. `key_of` extracts the escaped key from a header
+/// name.
 pub(super) fn extra(
     headers: &HeaderMap,
     key_of: impl Fn(&HeaderName) -> Option<&str>,
@@ -36,7 +38,7 @@ pub(super) fn extra(
     let mut extra = BTreeMap::<String, Vec<String>>::new();
     for (name, value) in headers {
         let Some(key) = key_of(name) else { continue };
-        // Compat: a key with an invalid escape is kept as it is.
+        // Compat: a key with an invalid escape is kept unchanged.
         let key = decode_bytes(key).unwrap_or_else(|_| key.into());
         let key = String::from_utf8(key).map_err(|_| UnreadableHeader)?;
         extra.entry(key).or_default().push(text(value)?.to_owned());

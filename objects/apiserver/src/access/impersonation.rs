@@ -1,11 +1,11 @@
-//! Impersonation: checks a permission for each attribute of the impersonated user.
+//! Impersonation: checks one permission for each attribute of the impersonated user.
 //!
-//! The verb `impersonate` grants all permissions of the other user. A restricted mode needs two
-//! permissions: for the identity (`impersonate:user-info`) and for the action
+//! The verb `impersonate` grants all permissions of the impersonated user. A restricted mode needs
+//! two permissions: one for the identity (`impersonate:user-info`) and one for the action
 //! (`impersonate-on:user-info:list`).
 //!
-//! Compat: the modes of kube-apiserver 1.37, in its order. A request that no mode allows is refused
-//! with the message of the first mode that applies.
+//! Compat: the modes and their order are those of kube-apiserver 1.37. A request that no mode
+//! allows is rejected with the message of the first applicable mode.
 
 use http::HeaderMap;
 
@@ -24,11 +24,14 @@ const USER: &str = "impersonate-user";
 const UID: &str = "impersonate-uid";
 const GROUP: &str = "impersonate-group";
 const EXTRA: &str = "impersonate-extra-";
-/// The API group of what a user is made of.
+/// The API group in which the attributes of a user, such as the UID and extra values, are
+/// authorized.
 const AUTHENTICATION: &str = "authentication.k8s.io";
-/// From so many groups or extra values on, the right to all of them is asked for first.
+/// The number of groups or extra values at which a single wildcard permission is checked before the
+/// individual permissions.
 const MANY: usize = 4;
-/// What is known of a service account whose token is bound to a node.
+/// The key of the extra value that holds the node name of a service account whose token is bound to
+/// a node.
 const NODE_NAME: &str = "authentication.kubernetes.io/node-name";
 
 fn read_user(headers: &HeaderMap) -> Result<User, UnreadableHeader> {
@@ -40,8 +43,8 @@ fn read_user(headers: &HeaderMap) -> Result<User, UnreadableHeader> {
     })
 }
 
-/// Returns the user that a request wants to act as. *Errors*: 400 for a user without a name, or a
-/// header that is not UTF-8.
+/// Returns the user that a request wants to impersonate, if any. *Errors*: 400 if the user name is
+/// missing or a header is not valid UTF-8.
 pub(crate) fn wanted(headers: &HeaderMap) -> Result<Option<User>, Status> {
     let unreadable = |_| Status::bad_request("impersonation headers must be valid UTF-8");
     let user = read_user(headers).map_err(unreadable)?;
@@ -55,7 +58,7 @@ pub(crate) fn wanted(headers: &HeaderMap) -> Result<Option<User>, Status> {
     Err(Status::bad_request(format!("requested {shown} without impersonating a user name")))
 }
 
-/// The user that a request acts as. *Errors*: 403.
+/// Authorizes the impersonation and returns the user that the request runs as. *Errors*: 403.
 pub(crate) fn user(
     authorizers: &Authorizers,
     asked: &Attributes,
@@ -71,15 +74,15 @@ pub(crate) fn user(
     Err(refusal.unwrap_or_else(|| Status::internal("all impersonation modes failed")))
 }
 
-/// A way in which a user may be allowed to act as another.
+/// An impersonation mode: one way in which a user may be allowed to act as another user.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Mode {
-    /// A service account, as the node that its pod runs on.
+    /// A service account impersonates the node that its pod runs on.
     AssociatedNode,
     ArbitraryNode,
     ServiceAccount,
     UserInfo,
-    /// As whomever, for whatever.
+    /// The classic `impersonate` verb, which covers any kind of user and any action.
     Unrestricted,
 }
 
@@ -102,7 +105,7 @@ impl Mode {
         }
     }
 
-    /// Whether it is made for such a user.
+    /// Returns whether this mode applies to the impersonation of `wanted` by `by`.
     fn fits(self, wanted: &User, by: &User) -> bool {
         let has_only_name =
             wanted.uid.is_empty() && wanted.groups.is_empty() && wanted.extra.is_empty();
@@ -142,7 +145,7 @@ impl Mode {
     }
 }
 
-/// The rights to the parts of another user.
+/// A checker for the permissions to impersonate each attribute of another user.
 struct ImpersonationRights<'a> {
     authorizers: &'a Authorizers,
     by: &'a User,
@@ -151,7 +154,8 @@ struct ImpersonationRights<'a> {
 }
 
 impl ImpersonationRights<'_> {
-    /// Returns the impersonated user, with the groups that all users of its type are in.
+    /// Checks every attribute and returns the impersonated user, with the groups that all users of
+    /// that type belong to.
     fn check(&self, wanted: &User) -> Result<User, Status> {
         let mut user = wanted.clone();
         self.check_name(&mut user)?;
@@ -176,7 +180,7 @@ impl ImpersonationRights<'_> {
         self.authorizers.check(&Action::on(self.by, self.verb, part))
     }
 
-    /// The API group of names and groups.
+    /// Returns the API group in which user names and group names are authorized in this mode.
     fn group(&self) -> &'static str {
         if self.mode == Mode::Unrestricted { "" } else { AUTHENTICATION }
     }
@@ -191,7 +195,7 @@ impl ImpersonationRights<'_> {
             return Ok(());
         }
         if let Some(name) = node(&user.name).filter(|_| self.mode != Mode::Unrestricted) {
-            // Compat: the right to the own node is one for all nodes.
+            // Compat: impersonating the pod's own node is authorized against the node name `*`.
             let name = if self.mode == Mode::AssociatedNode { "*" } else { name };
             self.ask(ActedOn { resource: "nodes", name, ..whole })?;
             user.groups = vec!["system:nodes".to_owned()];
@@ -240,7 +244,8 @@ impl ImpersonationRights<'_> {
     }
 }
 
-/// Why something extra may not be said of a user in a restricted mode.
+/// Returns the reason why an extra key or value may not be impersonated in a restricted mode, if
+/// any.
 fn fault(key: &str, values: &[String]) -> Option<String> {
     let why = match key.split_once('/') {
         _ if key.is_empty() => "the empty string key in extra is not allowed".to_owned(),
@@ -263,13 +268,13 @@ fn is_service_account(user: &str) -> bool {
     service_account(user).is_some()
 }
 
-/// The node that a user name stands for.
+/// Returns the node name if `user` is the user name of a node.
 fn node(user: &str) -> Option<&str> {
     let name = user.strip_prefix("system:node:")?;
     values::formats::dns_subdomain(name).is_empty().then_some(name)
 }
 
-/// A user as Go prints it.
+/// Formats a user as Go's `%#v` does.
 fn shown(user: &User) -> String {
     let list = |list: &[String]| match list {
         [] => "[]string(nil)".to_owned(),
@@ -356,7 +361,8 @@ mod tests {
         }
     }
 
-    /// The resulting groups of an impersonated list of pods, under rules `verb group resource`.
+    /// Impersonates a user for a pod list request and returns the resulting groups. Each rule has
+    /// the form `verb group resource`.
     fn acted(rules: &[&str], name: &str, groups: &[&str]) -> Result<Vec<String>, String> {
         let rule = |text: &&str| {
             let words: Vec<_> = text.split(' ').map(|word| word.replace("core", "")).collect();
@@ -398,7 +404,7 @@ mod tests {
                 &["system:masters"],
                 groups(&["system:masters", "system:authenticated"]),
             ),
-            // As some user, for lists of pods alone.
+            // Restricted impersonation of an ordinary user, allowed only for listing pods.
             (
                 &[
                     "impersonate:user-info authentication.k8s.io users",

@@ -1,7 +1,8 @@
-//! The cluster as an issuer of tokens: under which names, with which keys, for whom, for how long.
+//! The issuer of service account tokens: its names, keys, audiences and token lifetime.
 //!
-//! Invariant: the first name signs, all of them are accepted, so that a cluster can be renamed; the
-//! same holds for keys. Must not know: what a token claims.
+//! Invariant: new tokens carry the first issuer name, but all names are accepted, so that the
+//! issuer can be renamed. Likewise, one key signs and several keys may verify. Must not know: the
+//! claims of a token.
 
 use std::path::{Path, PathBuf};
 
@@ -9,27 +10,32 @@ use credentials::{KeyError, PublicKey, SigningKey, Token, TokenError};
 use schema::Value;
 use serde_json::json;
 
-/// The issuer where nothing else is said: what pods call this server.
+/// The default issuer name, which is the URL at which pods reach this server.
 const DEFAULT_ISSUER: &str = "https://kubernetes.default.svc.cluster.local";
 
-/// How tokens of service accounts are signed and checked.
+/// The options for signing and verifying service account tokens.
 #[derive(Debug, Clone)]
 pub struct TokenOptions {
-    /// The names of the issuer: the first signs, all are accepted. None for the default one.
+    /// The issuer names. New tokens carry the first name, and all names are accepted. An empty list
+    /// selects the default issuer.
     pub issuers: Vec<String>,
-    /// The audiences that this server accepts; empty means the issuer's names.
+    /// The audiences that this server accepts. An empty list selects the issuer names.
     pub audiences: Vec<String>,
-    /// The key that signs; none for one of our own, kept with the certificates.
+    /// The path of the signing key. `None` selects a generated key that is stored with the
+    /// certificates.
     pub signing_key: Option<PathBuf>,
-    /// Files with the keys that verify; none for the one that signs.
+    /// The paths of the verification keys. An empty list selects the public half of the signing
+    /// key.
     pub keys: Vec<PathBuf>,
-    /// Where others find the keys; none for this server's own page.
+    /// The URL at which other parties can fetch the public keys. `None` selects this server's own
+    /// JWKS endpoint.
     pub keys_url: Option<String>,
-    /// Whether old tokens are compared with the secret that they stand in.
+    /// Whether legacy tokens are compared with the Secret in which they are stored.
     pub lookup: bool,
-    /// Whether the hourly tokens of pods are valid for a year, as long as their pods are there.
+    /// Whether the one-hour tokens of pods are extended to a year. Such a token is valid only while
+    /// its pod exists.
     pub extend: bool,
-    /// The longest time that a token is valid, in seconds.
+    /// The maximum lifetime of a token, in seconds.
     pub seconds_max: Option<i64>,
 }
 
@@ -48,28 +54,28 @@ impl Default for TokenOptions {
     }
 }
 
-/// A key file that cannot be used.
+/// The error for a key file that cannot be used.
 #[derive(Debug, thiserror::Error)]
 pub enum KeyFileError {
-    /// It cannot be read.
+    /// The file cannot be read.
     #[error("cannot read the key file {path}: {source}")]
     Unreadable {
-        /// Which.
+        /// The path of the file.
         path: String,
-        /// Why not.
+        /// The underlying I/O error.
         source: std::io::Error,
     },
-    /// It holds no key that is wanted.
+    /// The file contains no key of the required type.
     #[error("error reading key file {path}: {source}")]
     Content {
-        /// Which.
+        /// The path of the file.
         path: String,
-        /// What is wrong.
+        /// The error from parsing the key.
         source: KeyError,
     },
 }
 
-/// The issuer of tokens.
+/// The issuer that signs and verifies service account tokens.
 #[derive(Debug)]
 pub struct Issuer {
     options: TokenOptions,
@@ -78,9 +84,9 @@ pub struct Issuer {
 }
 
 impl Issuer {
-    /// Reads the keys. `own_key` is what signs where no key is given.
+    /// Loads the keys. `own_key` is the signing key to use if the options name none.
     ///
-    /// *Errors*: a file cannot be read, or holds no key.
+    /// *Errors*: a file cannot be read or contains no key.
     pub(crate) fn open(mut options: TokenOptions, own_key: &str) -> Result<Self, KeyFileError> {
         if options.issuers.is_empty() {
             options.issuers.push(DEFAULT_ISSUER.to_owned());
@@ -101,45 +107,47 @@ impl Issuer {
         for path in &options.keys {
             keys.extend(PublicKey::read_all(&read(path)?).map_err(|error| wrong(path, error))?);
         }
-        // Compat: if both files are given, only the configured keys are accepted.
+        // Compat: if both a signing key and verification keys are configured, only the configured
+        // verification keys are accepted.
         if options.keys.is_empty() || options.signing_key.is_none() {
             keys.push(signing.public().clone());
         }
         Ok(Issuer { options, signing, keys })
     }
 
-    /// The name in new tokens.
+    /// Returns the issuer name for new tokens.
     pub(crate) fn name(&self) -> &str {
         self.options.issuers.first().map_or(DEFAULT_ISSUER, String::as_str)
     }
 
-    /// Whether tokens of this issuer are ours.
+    /// Returns whether `name` is one of the accepted issuer names.
     pub(crate) fn is_called(&self, name: &str) -> bool {
         self.options.issuers.iter().any(|one| one == name)
     }
 
-    /// The audiences that this server accepts.
+    /// Returns the audiences that this server accepts.
     pub(crate) fn audiences(&self) -> &[String] {
         &self.options.audiences
     }
 
-    /// How tokens are made and checked.
+    /// Returns the options for signing and verifying tokens.
     pub(crate) fn options(&self) -> &TokenOptions {
         &self.options
     }
 
-    /// Signs claims. *Errors*: the machine has no randomness.
+    /// Signs the claims and returns the token. *Errors*: the system's random number generator
+    /// failed.
     pub(crate) fn sign(&self, claims: &Value) -> Result<String, rustls::Error> {
         credentials::token::sign(&self.signing, claims)
     }
 
-    /// The claims of a token that one of the keys signed.
+    /// Verifies a token's signature against the issuer's keys and returns the token's claims.
     pub(crate) fn verified<'a>(&self, token: &'a Token<'_>) -> Result<&'a Value, TokenError> {
         token.verified(&self.keys)
     }
 
-    /// The discovery document for the keys. `None` unless the issuer is an HTTPS URL without a
-    /// query.
+    /// Returns the OpenID discovery document, or `None` unless the issuer is an HTTPS URL without a
+    /// query or fragment.
     pub(crate) fn configuration(&self, address: &str) -> Option<Value> {
         let url = url::Url::parse(self.name()).ok()?;
         if url.scheme() != "https" || url.query().is_some() || url.fragment().is_some() {
@@ -158,7 +166,7 @@ impl Issuer {
         }))
     }
 
-    /// The keys that verify.
+    /// Returns the verification keys as a JSON Web Key Set.
     pub(crate) fn key_set(&self) -> Value {
         json!({"keys": self.keys.iter().map(PublicKey::to_jwk).collect::<Vec<_>>()})
     }

@@ -1,11 +1,11 @@
 //! Authentication and authorization.
 //!
-//! `tokens` and `authn` identify the client, `issuer` signs and checks the cluster's own tokens,
-//! `path` parses what the request is about, and `attributes` combines user and path once per
+//! `tokens` and `authn` identify the client, `issuer` signs and verifies the cluster's own tokens,
+//! `path` parses the request path, and `attributes` combines the user and the path once per
 //! request. `authz` decides on the resulting `action`, using `rule`s and the authorizers that other
 //! modules provide. `impersonation` lets one user act as another.
 //!
-//! Must not know: the response, where roles are kept.
+//! Must not know: the response, where roles are stored.
 
 pub(crate) mod abac;
 pub(crate) mod action;

@@ -1,44 +1,46 @@
-//! A request's path: which resource, object and subresource it names.
+//! Parses a request path into the resource, object and subresource that it names.
 //!
-//! Invariant: the path is decoded once and cut afterwards, so that an encoded slash is a slash and
-//! can name nothing but a longer path. Must not know: which resources exist.
+//! Invariant: the path is decoded once and split afterwards, so an encoded slash acts as a
+//! separator and can never be part of a name. Must not know: which resources exist.
 //!
-//! Compat: kube-apiserver's request info; `/watch/` before the resource is its legacy form.
+//! Compat: follows kube-apiserver's request info, including the legacy form with `/watch/` before
+//! the resource.
 
-/// A path under `/api` or `/apis` that is deeper than discovery.
+/// A path under `/api` or `/apis` that continues past the group and version.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(crate) struct ResourcePath {
-    /// Empty for the core group.
+    /// The API group. Empty for the core group.
     pub(crate) group: String,
     pub(crate) version: String,
-    /// Empty when the path names none, and when it names the empty one.
+    /// The namespace. Empty if the path has no namespace segment, or if that segment is empty.
     pub(crate) namespace: String,
-    /// Whether the path has a place for a namespace, though it may be empty.
+    /// Whether the path has a namespace segment, even an empty one.
     pub(crate) in_namespace: bool,
-    /// The plural; empty when the path ends before it.
+    /// The plural name of the resource. Empty if the path ends before the resource.
     pub(crate) resource: String,
     pub(crate) name: Option<String>,
-    /// Everything behind the name, joined by slashes.
+    /// All segments after the object name, joined by slashes.
     pub(crate) subresource: Option<String>,
-    /// The legacy `/watch/` form.
+    /// Whether the path uses the legacy `/watch/` form.
     pub(crate) watch: bool,
 }
 
-/// What a path is about.
+/// A parsed request path.
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) enum Path {
-    /// A resource of some group and version.
+    /// A path that names a resource in some group and version.
     Resource(ResourcePath),
-    /// Anything else, decoded.
+    /// A non-resource path, percent-decoded.
     Page(String),
 }
 
-/// A percent sign that is followed by no two hexadecimal digits, or bytes that are not UTF-8.
+/// The error for a percent sign that is not followed by two hexadecimal digits, or for a decoded
+/// path that is not valid UTF-8.
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) struct BadEscape;
 
 impl Path {
-    /// Reads the path of a request line, without its query.
+    /// Parses the path of a request, without the query.
     pub(crate) fn parse(raw: &str) -> Result<Path, BadEscape> {
         let decoded = decode(raw)?;
         let segments: Vec<&str> = decoded.trim_matches('/').split('/').collect();
@@ -62,15 +64,17 @@ impl Path {
     }
 }
 
-/// The segments of a page's path, without empty ones at the ends.
+/// Splits a non-resource path into segments, ignoring leading and trailing slashes.
 pub(crate) fn segments_of(page: &str) -> Vec<&str> {
     page.trim_matches('/').split('/').collect()
 }
 
 impl ResourcePath {
-    /// The namespace in which permission is needed; empty for cluster scope or all namespaces.
+    /// Returns the namespace in which the request is authorized. Empty for cluster scope or all
+    /// namespaces.
     ///
-    /// Compat: a namespace is in itself, so that a role there can allow to read it.
+    /// Compat: a Namespace object counts as being inside itself, so a Role in that namespace can
+    /// grant access to the object.
     pub(crate) fn scope(&self) -> &str {
         match &self.name {
             Some(name) if self.resource == "namespaces" => name,
@@ -103,7 +107,7 @@ impl ResourcePath {
     }
 }
 
-/// Why a name cannot be a part of a path, in Kubernetes' words.
+/// Returns Kubernetes' error message if `name` is not a valid path segment.
 pub(crate) fn why_no_segment(name: &str) -> Option<&'static str> {
     match name {
         "." => Some("may not be '.'"),
@@ -113,7 +117,7 @@ pub(crate) fn why_no_segment(name: &str) -> Option<&'static str> {
     }
 }
 
-/// What a text with percent signs stands for.
+/// Percent-decodes a string.
 pub(super) fn decode(raw: &str) -> Result<String, BadEscape> {
     String::from_utf8(decode_bytes(raw)?).map_err(|_| BadEscape)
 }
@@ -137,7 +141,7 @@ pub(crate) fn decode_bytes(raw: &str) -> Result<Vec<u8>, BadEscape> {
 mod tests {
     use super::*;
 
-    /// `group|version|namespace|resource|name|subresource`
+    /// Parses a path and formats it as `group|version|namespace|resource|name|subresource`.
     fn shown(raw: &str) -> String {
         match Path::parse(raw) {
             Ok(Path::Page(page)) => format!("page {}", segments_of(&page).join("|")),

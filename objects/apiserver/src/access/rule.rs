@@ -1,7 +1,8 @@
-//! One rule of a role: what it allows, and which rights it has that others lack.
+//! RBAC policy rules: checks whether a rule allows an action, and finds permissions that other
+//! rules do not cover.
 //!
-//! Compat: `*` stands for all verbs, groups and resources, `*/sub` for a subresource of every
-//! resource, and a path that ends in `*` for all that begin so. Must not know: who has a role.
+//! Compat: `*` matches all verbs, groups or resources, `*/sub` matches a subresource of every
+//! resource, and a path ending in `*` matches by prefix. Must not know: who is bound to a role.
 
 mod coverage;
 
@@ -16,19 +17,19 @@ use crate::status::quoted;
 
 const ALL: &str = "*";
 
-/// What a role allows: verbs on resources, or on paths.
+/// One rule of a role, which allows verbs on resources or on non-resource paths.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(crate) struct PolicyRule {
     pub(crate) verbs: Vec<String>,
     pub(crate) groups: Vec<String>,
     pub(crate) resources: Vec<String>,
-    /// The names of the objects that alone are meant; empty for all.
+    /// The names of the objects that the rule is limited to. An empty list matches all objects.
     pub(crate) names: Vec<String>,
     pub(crate) paths: Vec<String>,
 }
 
 impl PolicyRule {
-    /// The rules of a role.
+    /// Parses the rules of a role.
     pub(crate) fn all_of(role: &Value) -> Vec<PolicyRule> {
         role["rules"].as_array().into_iter().flatten().map(PolicyRule::read).collect()
     }
@@ -47,7 +48,7 @@ impl PolicyRule {
         }
     }
 
-    /// The rule as a part of a role; what is empty is left out.
+    /// Serializes the rule as it appears in a role, omitting empty lists other than `verbs`.
     pub(crate) fn to_value(&self) -> Value {
         let lists = [
             ("apiGroups", &self.groups),
@@ -62,7 +63,7 @@ impl PolicyRule {
         rule.into()
     }
 
-    /// Whether it allows an action.
+    /// Returns whether this rule allows the action.
     pub(crate) fn allows(&self, action: &Action<'_>) -> bool {
         if !has(&self.verbs, action.verb) {
             return false;
@@ -77,7 +78,7 @@ impl PolicyRule {
         }
     }
 
-    /// As refusals show it.
+    /// Formats the rule for an error message.
     fn shown(&self) -> String {
         let parts = [
             ("APIGroups", &self.groups),
@@ -93,7 +94,8 @@ impl PolicyRule {
     }
 }
 
-/// Missing rights as refusals show them: a line for the verbs on each resource, in order.
+/// Formats missing permissions for an error message, with one sorted line per resource that lists
+/// the verbs.
 pub(crate) fn shown(missing: &[PolicyRule]) -> String {
     let mut lines = BTreeSet::new();
     let mut by_resource: BTreeMap<_, PolicyRule> = BTreeMap::new();
@@ -111,7 +113,7 @@ pub(crate) fn shown(missing: &[PolicyRule]) -> String {
     lines.into_iter().collect::<Vec<_>>().join("\n")
 }
 
-/// Texts as Go prints a list of them.
+/// Formats a list of strings as Go's `%q` does.
 pub(crate) fn quoted_list(texts: &[String]) -> String {
     let quoted: Vec<String> = texts.iter().map(|text| quoted(text)).collect();
     format!("[{}]", quoted.join(" "))
@@ -141,8 +143,8 @@ mod tests {
     use super::*;
     use crate::access::user::User;
 
-    /// `groups resources verbs [names]`, or `url paths verbs`; lists by commas, a dash for the core
-    /// group.
+    /// Parses `groups resources verbs [names]` or `url paths verbs`. Lists are comma-separated, and
+    /// a dash stands for the core group.
     fn rule(text: &str) -> PolicyRule {
         let words: Vec<&str> = text.split(' ').collect();
         let list = |at: usize| {
@@ -173,7 +175,7 @@ mod tests {
             ("* pods *", "patch", web, true),
             ("- pods get db,web", "get", web, true),
             ("- pods get db", "get", web, false),
-            // A right to one named object does not allow a list of all.
+            // Permission for one named object does not allow listing all objects.
             ("- pods list web", "list", ActedOn { name: "", ..web }, false),
             ("- pods get", "get", log, false),
             ("- pods/log get", "get", log, true),

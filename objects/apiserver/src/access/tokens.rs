@@ -1,37 +1,37 @@
-//! Bearer tokens from a file: `token,user,uid[,"group1,group2"]` per line.
+//! Static bearer tokens from a file with one `token,user,uid[,"group1,group2"]` entry per line.
 //!
-//! Compat: kube-apiserver's `--token-auth-file`.
+//! Compat: the format of kube-apiserver's `--token-auth-file`.
 
 use std::collections::HashMap;
 use std::path::Path;
 
 use super::user::User;
 
-/// Maps tokens to users.
+/// A map from static bearer tokens to users.
 #[derive(Debug, Default)]
 pub struct Tokens(HashMap<String, User>);
 
-/// A token file that cannot be used.
+/// The error for a token file that cannot be used.
 #[derive(Debug, thiserror::Error)]
 pub enum TokensError {
-    /// It cannot be read.
+    /// The file cannot be read.
     #[error("cannot read the token file {path}: {source}")]
     Unreadable {
-        /// The file.
+        /// The path of the file.
         path: String,
-        /// Why not.
+        /// The underlying I/O error.
         source: std::io::Error,
     },
     /// A line has fewer than three columns.
     #[error("line {line} of the token file has fewer than 3 columns: token, user, uid")]
     TooFewColumns {
-        /// Beginning with 1.
+        /// The line number, starting at 1.
         line: usize,
     },
 }
 
 impl Tokens {
-    /// Reads a token file. *Errors*: it cannot be read, or a line is short of columns.
+    /// Reads a token file. *Errors*: the file cannot be read, or a line has too few columns.
     pub fn read(path: &Path) -> Result<Self, TokensError> {
         let text = std::fs::read_to_string(path).map_err(|source| TokensError::Unreadable {
             path: path.display().to_string(),
@@ -40,8 +40,8 @@ impl Tokens {
         Self::parse(&text)
     }
 
-    /// Reads the text of a token file. Lines without a token are skipped; as in
-    /// kube-apiserver, the last line of a token counts.
+    /// Parses the contents of a token file. Lines without a token are skipped. As in
+    /// kube-apiserver, the last line wins if a token appears more than once.
     pub fn parse(text: &str) -> Result<Self, TokensError> {
         let mut tokens = HashMap::new();
         for (at, line) in text.lines().enumerate() {
@@ -66,18 +66,19 @@ impl Tokens {
         Ok(Tokens(tokens))
     }
 
-    /// Adds one.
+    /// Adds a token for a user.
     pub fn add(&mut self, token: String, user: User) {
         self.0.insert(token, user);
     }
 
-    /// The user of a token.
+    /// Returns the user that a token belongs to.
     pub fn user(&self, token: &str) -> Option<&User> {
         self.0.get(token)
     }
 }
 
-/// The columns of one line; a quoted one may hold commas, and a doubled quote is one.
+/// Splits a CSV line into columns. A quoted column may contain commas, and a doubled quote stands
+/// for one quote.
 fn columns(line: &str) -> Vec<String> {
     let mut columns = vec![String::new()];
     let mut quoted = false;

@@ -1,19 +1,20 @@
-//! The user of a request.
+//! The identity of the user who sent a request.
 
 use schema::Value;
 use serde_json::json;
 use values::formats;
 
-/// The user who sent a request. Its groups include the one that all users of its type are in.
+/// The user who sent a request. The groups include the implicit group for the user's type, such as
+/// `system:authenticated`.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct User {
-    /// As `system:admin`.
+    /// The user name, such as `system:admin`.
     pub name: String,
-    /// Empty when there is none.
+    /// The user's UID. Empty if the user has none.
     pub uid: String,
-    /// As `system:masters`.
+    /// The user's groups, such as `system:masters`.
     pub groups: Vec<String>,
-    /// What else a credential says of its owner, sorted by name.
+    /// Additional attributes that the credential provides about the user, sorted by key.
     pub extra: Vec<(String, Vec<String>)>,
 }
 
@@ -29,17 +30,18 @@ pub(crate) const ANONYMOUS: &str = "system:anonymous";
 pub(crate) const CREDENTIAL_ID: &str = "authentication.kubernetes.io/credential-id";
 
 impl User {
-    /// A user with only a name and one group.
+    /// Creates a user with only a name and one group.
     pub fn named(name: &str, group: &str) -> Self {
         User { name: name.to_owned(), groups: vec![group.to_owned()], ..User::default() }
     }
 
-    /// The user of a request without credentials.
+    /// Returns the user for a request without credentials.
     pub fn anonymous() -> Self {
         User::named(ANONYMOUS, UNAUTHENTICATED)
     }
 
-    /// Adds the group of authenticated users, unless the credential names the anonymous user.
+    /// Adds the group of authenticated users, unless the user is anonymous or in the group of
+    /// unauthenticated users.
     pub fn authenticated(mut self) -> Self {
         if !self.is_authenticated() && self.name != ANONYMOUS && !self.is_in(UNAUTHENTICATED) {
             self.groups.push(AUTHENTICATED.to_owned());
@@ -47,7 +49,7 @@ impl User {
         self
     }
 
-    /// As the API describes a user.
+    /// Serializes the user as a Kubernetes `UserInfo` object.
     pub(crate) fn to_json(&self) -> Value {
         let mut described = json!({"username": self.name, "groups": self.groups});
         if !self.uid.is_empty() {
@@ -59,28 +61,29 @@ impl User {
         described
     }
 
-    /// Whether the user is authenticated.
+    /// Returns whether the user is authenticated.
     pub fn is_authenticated(&self) -> bool {
         self.is_in(AUTHENTICATED)
     }
 
-    /// Whether this is a member of a group.
+    /// Returns whether the user is a member of `group`.
     pub(crate) fn is_in(&self, group: &str) -> bool {
         self.groups.iter().any(|known| known == group)
     }
 }
 
-/// What the names of service accounts begin with.
+/// The prefix of the user names of service accounts.
 pub(crate) const SERVICE_ACCOUNT: &str = "system:serviceaccount:";
 
-/// The namespace and the name of the service account that a user name stands for.
+/// Splits the user name of a service account into namespace and name. Returns `None` for other
+/// users.
 pub(crate) fn service_account(user: &str) -> Option<(&str, &str)> {
     let (namespace, name) = user.strip_prefix(SERVICE_ACCOUNT)?.split_once(':')?;
     let fits = formats::dns_label(namespace).is_empty() && formats::dns_subdomain(name).is_empty();
     fits.then_some((namespace, name))
 }
 
-/// The groups of the service accounts of a namespace.
+/// Returns the groups that all service accounts in a namespace belong to.
 pub(crate) fn service_account_groups(namespace: &str) -> Vec<String> {
     vec!["system:serviceaccounts".to_owned(), format!("system:serviceaccounts:{namespace}")]
 }

@@ -1,7 +1,8 @@
-//! The resources of an extension server, from its aggregated discovery or from the old list.
+//! Fetches the resources of an extension server, from its aggregated discovery or from the legacy
+//! resource list.
 //!
-//! Invariant: what is returned has the types of the discovery API. One invalid value would make the
-//! merged document unreadable for every client.
+//! Invariant: the result conforms to the types of the discovery API. A single invalid value would
+//! make the merged document unreadable for every client.
 
 use bytes::Bytes;
 use http::{Response, StatusCode};
@@ -16,7 +17,8 @@ use crate::tables::read::{items, text};
 const AGGREGATED: &str = "application/json;g=apidiscovery.k8s.io;v=v2;as=APIGroupDiscoveryList";
 
 impl ExtensionServer {
-    /// Its resources in the form of aggregated discovery; `None` if it does not report them.
+    /// Fetches the server's resources in aggregated discovery format. Returns `None` if the server
+    /// does not report them.
     pub(crate) async fn resources(&self, services: &dyn FindEndpoint) -> Option<Value> {
         let all = self.get(services, "/apis", AGGREGATED, None).await.and_then(parsed);
         let version = match all.as_ref().and_then(|all| self.own_version(all)) {
@@ -48,7 +50,8 @@ fn of_type(name: &str, value: Value) -> Option<Value> {
     typed::normalize(schema, schema.named(name)?, value).ok()
 }
 
-/// Compat: old clients crash on a resource without `responseKind`.
+/// Adds an empty `responseKind` where it is missing. Compat: old clients crash on a resource
+/// without that field.
 fn fill_kind(resource: &mut Value) {
     if resource["responseKind"].is_null() {
         resource["responseKind"] = json!({"group": "", "version": "", "kind": ""});
@@ -57,7 +60,8 @@ fn fill_kind(resource: &mut Value) {
     subresources.into_iter().flatten().for_each(fill_kind);
 }
 
-/// The old list has `a/b` beside `a`; the new one has it inside.
+/// Converts a legacy `APIResourceList` to aggregated discovery format. The legacy list has the
+/// subresource `a/b` next to `a`, while the aggregated format nests it inside `a`.
 fn of_old_list(list: &Value) -> Vec<Value> {
     let mut resources: Vec<Value> = Vec::new();
     let mut places = std::collections::HashMap::new();

@@ -1,12 +1,14 @@
-//! Extension servers: other API servers that serve a group version behind this one.
+//! API aggregation: extension servers are other API servers that serve a group version behind this
+//! server.
 //!
-//! The [`Aggregator`] is the table of them. An [`ExtensionServer`] is the way to one, and
-//! `discovery` and `open_api` read what it publishes. `priorities` orders all groups.
+//! The [`Aggregator`] holds the table of extension servers. An [`ExtensionServer`] is the client
+//! for one such server, and `discovery` and `open_api` read the documents that it publishes.
+//! `priorities` orders all groups.
 //!
-//! Invariant: only requests for its own group version wait for an extension server. Discovery and
-//! OpenAPI are answered from what was fetched in the background.
+//! Invariant: only requests for an extension server's own group version wait for that server.
+//! Discovery and OpenAPI are served from data fetched in the background.
 //!
-//! Must not know: the objects that register the servers; how requests are answered.
+//! Must not know: the objects that register the servers; how requests are handled.
 
 mod discovery;
 pub(crate) mod open_api;
@@ -27,7 +29,7 @@ pub(crate) use self::server::ExtensionServer;
 use crate::access::path::{self, Path};
 use crate::metrics::{Family, MetricFamily};
 
-/// A group version that an extension server serves, and what is known of it.
+/// A group version served by an extension server, with that server's last known state.
 #[derive(Debug, Clone)]
 pub(crate) struct Extension {
     pub(crate) server: Arc<ExtensionServer>,
@@ -35,25 +37,25 @@ pub(crate) struct Extension {
     pub(crate) findings: Arc<ExtensionFindings>,
 }
 
-/// The result of the last look at an extension server.
+/// The result of the most recent check of an extension server.
 #[derive(Debug, Clone, Default, PartialEq)]
 pub(crate) struct ExtensionFindings {
     pub(crate) is_available: bool,
-    /// Its resources as aggregated discovery lists them; none while they cannot be fetched.
+    /// The server's resources in aggregated discovery format. `None` while they cannot be fetched.
     pub(crate) resources: Option<Value>,
     pub(crate) open_api: Arc<ExtensionOpenApi>,
 }
 
-/// All extensions at one moment, by `VERSION.GROUP`.
+/// A snapshot of all extensions, keyed by `VERSION.GROUP`.
 pub(crate) type Extensions = BTreeMap<String, Extension>;
 
-/// See the module's page.
+/// The table of extension servers, and the settings for proxying requests to them.
 #[derive(Debug, Default)]
 pub(crate) struct Aggregator {
     extensions: ArcSwap<Extensions>,
-    /// The client certificate by which extension servers know this one.
+    /// The client certificate with which this server authenticates to extension servers.
     pub(crate) identity: Option<Arc<Reloading<CertifiedKey>>>,
-    /// Whether their redirects reach clients.
+    /// Whether redirects from extension servers are forwarded to clients.
     pub(crate) forwards_redirects: bool,
 }
 
@@ -65,12 +67,12 @@ impl Aggregator {
         Self { extensions: ArcSwap::default(), identity, forwards_redirects }
     }
 
-    /// The table. It is the same `Arc` until something in it changes.
+    /// Returns the table of extensions. The same `Arc` is returned until the table changes.
     pub(crate) fn extensions(&self) -> Arc<Extensions> {
         self.extensions.load_full()
     }
 
-    /// The extension that answers a path; none if this server does.
+    /// Returns the extension that serves a path, or `None` if this server handles the path itself.
     pub(crate) fn route(&self, path: &Path) -> Option<Extension> {
         let extensions = self.extensions.load();
         let (group, version) = match path {
@@ -96,7 +98,8 @@ impl Aggregator {
         });
     }
 
-    /// Notes what was found of a server, unless another one has taken its place.
+    /// Records the result of checking an extension server, unless that server has since been
+    /// replaced.
     pub(crate) fn report(&self, server: &Arc<ExtensionServer>, findings: &ExtensionFindings) {
         self.extensions.rcu(|old| {
             let mut new = Extensions::clone(old);
@@ -108,7 +111,7 @@ impl Aggregator {
         });
     }
 
-    /// Its part of `/metrics`.
+    /// Returns the aggregator's section of `/metrics`.
     pub(crate) fn metrics(&self) -> MetricFamily {
         let help = "1 while an extension server is down.";
         let unavailable = Family::gauge("aggregator_unavailable_apiservice", help, ["name"]);

@@ -1,7 +1,8 @@
-//! The OpenAPI documents of extension servers, merged into ours.
+//! Merges the OpenAPI documents of extension servers into this server's documents.
 //!
-//! Invariants: a server adds only the paths of its own group version and the definitions that they
-//! need; it replaces no definition of ours; a document with a dangling reference adds nothing.
+//! Invariants: an extension server adds only the paths of its own group version and the definitions
+//! that those paths need. It never replaces a local definition. A document with a dangling
+//! reference adds nothing.
 
 use http::header::ETAG;
 use http::{HeaderValue, StatusCode};
@@ -12,18 +13,20 @@ use super::Extensions;
 use super::server::{ExtensionServer, JSON};
 use crate::calls::FindEndpoint;
 
-/// What one server adds.
+/// The OpenAPI data that one extension server contributes.
 #[derive(Debug, Clone, Default, PartialEq)]
 pub(crate) struct ExtensionOpenApi {
-    /// Where its v3 document is, with its hash. Requests for it are passed on.
+    /// The URL of the server's v3 document, including its hash. Requests for that document are
+    /// proxied to the server.
     v3_url: Option<String>,
-    /// `paths` and `definitions` for the v2 document.
+    /// The `paths` and `definitions` to merge into the v2 document.
     v2: Value,
     v2_etag: Option<HeaderValue>,
 }
 
 impl ExtensionServer {
-    /// Fetches the documents. For one that does not arrive, the `known` one stays.
+    /// Fetches the server's OpenAPI documents. If a document cannot be fetched, its version in
+    /// `known` is kept.
     pub(crate) async fn open_api(
         &self,
         services: &dyn FindEndpoint,
@@ -50,7 +53,8 @@ impl ExtensionServer {
     }
 }
 
-/// Our v3 index with the documents of extensions; none if they have none.
+/// Returns the local v3 index with the extension servers' documents added, or `None` if no
+/// extension server has a v3 document.
 pub(crate) fn merged_index(ours: &[u8], extensions: &Extensions) -> Option<Value> {
     extensions.values().find(|it| it.findings.open_api.v3_url.is_some())?;
     let mut index: Value = serde_json::from_slice(ours).ok()?;
@@ -62,7 +66,8 @@ pub(crate) fn merged_index(ours: &[u8], extensions: &Extensions) -> Option<Value
     Some(index)
 }
 
-/// Our v2 document with the parts of extensions; none if they have none.
+/// Returns the local v2 document with the extension servers' paths and definitions added, or `None`
+/// if there is nothing to add.
 pub(crate) fn merged_v2(ours: &[u8], extensions: &Extensions) -> Option<Value> {
     let parts = || extensions.values().map(|it| &it.findings.open_api.v2);
     parts().find(|part| part.is_object())?;
@@ -76,7 +81,8 @@ pub(crate) fn merged_v2(ours: &[u8], extensions: &Extensions) -> Option<Value> {
     Some(document)
 }
 
-/// The paths of a v2 document under a root, and the definitions that they refer to.
+/// Extracts the paths under `root` from a v2 document, together with the definitions that those
+/// paths refer to.
 fn part_under(root: &str, document: &Value) -> Option<Value> {
     let (mut paths, mut definitions, mut needed) = (Map::new(), Map::new(), Vec::new());
     let prefix = format!("{root}/");
@@ -99,12 +105,13 @@ fn part_under(root: &str, document: &Value) -> Option<Value> {
     Some(json!({"paths": paths, "definitions": definitions}))
 }
 
-/// Go's servers share parameters between operations; our document has no section for them.
+/// Replaces references to shared parameters with copies. Go servers share parameters between
+/// operations, but the local document has no section for shared parameters.
 fn inline_parameters(value: &mut Value, shared: &Value) {
     let name = value["$ref"].as_str().and_then(|it| it.strip_prefix("#/parameters/"));
     match (name.and_then(|name| shared.get(name)), value) {
         (Some(parameter), value) => {
-            // Without the description, which is long and would be repeated for each operation.
+            // Omit the description, which is long and would be repeated for every operation.
             let kept = ["name", "in", "type", "required", "uniqueItems", "schema"].into_iter();
             *value = kept.filter_map(|name| Some((name, parameter.get(name)?.clone()))).collect();
         }

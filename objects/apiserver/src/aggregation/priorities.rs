@@ -1,19 +1,22 @@
-//! The order of groups and versions in discovery. Clients resolve an ambiguous name by it.
+//! The order of groups and versions in discovery. Clients use this order to resolve ambiguous
+//! resource names.
 
-/// The place of a group version: higher numbers come first.
+/// The discovery priorities of a group version. Higher numbers come first.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct Priorities {
     pub(crate) group: i64,
     pub(crate) version: i64,
 }
 
-/// The group in which extension servers are registered; it is always served here.
+/// The API group in which extension servers are registered. This server always serves that group
+/// itself.
 pub(crate) const REGISTRATION_GROUP: &str = "apiregistration.k8s.io";
 
-/// Of custom resources.
+/// The priorities of custom resources.
 pub(crate) const CUSTOM: Priorities = Priorities { group: 1000, version: 100 };
 
-/// Group, version and their priorities. Compat: the numbers of kube-apiserver 1.37.
+/// The built-in group versions, with their group and version priorities. Compat: the values are
+/// those of kube-apiserver 1.37.
 pub(crate) const BUILT_IN: &[(&str, &str, i64, i64)] = &[
     ("", "v1", 18_000, 1),
     ("apps", "v1", 17_800, 15),
@@ -39,7 +42,7 @@ pub(crate) const BUILT_IN: &[(&str, &str, i64, i64)] = &[
     ("storagemigration.k8s.io", "v1", 15_800, 15),
 ];
 
-/// Of a group version that this server serves itself.
+/// Returns the priorities of a group version that this server serves itself.
 pub(crate) fn of_local(group: &str, version: &str) -> Priorities {
     let of_group = || BUILT_IN.iter().filter(|row| row.0 == group);
     let version = of_group().find(|row| row.1 == version).map_or(0, |row| row.3);

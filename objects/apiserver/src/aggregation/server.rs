@@ -1,6 +1,7 @@
-//! The way to one extension server, and the questions that this server asks it by itself.
+//! The client for one extension server, and the health checks and document fetches that this server
+//! sends to it.
 //!
-//! Invariant: each question is bounded in time, and its answer in size.
+//! Invariant: each of these requests has a timeout, and each response has a size limit.
 
 use std::time::Duration;
 
@@ -15,23 +16,25 @@ use crate::access::front_proxy::name_user;
 use crate::access::user::{MASTERS, User};
 use crate::calls::{CallBody, CallError, FindEndpoint, Relay};
 
-/// Compat: kube-apiserver's time for discovery.
+/// The timeout of a health check or document fetch. Compat: kube-apiserver's discovery timeout.
 const QUESTION_TIMEOUT: Duration = Duration::from_secs(5);
 const DOCUMENT_BYTES_MAX: usize = 32 * 1024 * 1024;
-/// Checks at a time, each of a random endpoint: one broken replica does not fail the server.
+/// The number of concurrent health checks. Each goes to a random endpoint, so one broken replica
+/// does not make the server unavailable.
 const CHECKS: usize = 5;
-/// Requests that may wait for the beginning of their answer; more are refused with 429.
+/// The maximum number of requests that may wait for their response to start. Further requests are
+/// rejected with 429.
 const WAITING_MAX: usize = 400;
 
 pub(super) const JSON: &str = "application/json";
 
-/// See the module's page.
+/// The client for one extension server and the group version that it serves.
 #[derive(Debug)]
 pub(crate) struct ExtensionServer {
     pub(crate) group: String,
     pub(crate) version: String,
     pub(crate) relay: Relay,
-    /// One permit for each request that waits for the server.
+    /// A semaphore with one permit for each request that waits for the server.
     pub(crate) waiting: Semaphore,
 }
 
@@ -53,15 +56,16 @@ impl ExtensionServer {
         Self { group: group.to_owned(), version: version.to_owned(), relay, waiting }
     }
 
-    /// `/apis/GROUP/VERSION`
+    /// Returns the path `/apis/GROUP/VERSION`.
     pub(crate) fn root(&self) -> String {
         format!("/apis/{}/{}", self.group, self.version)
     }
 
-    /// Asks for the root of the group version. *Errors*: what failed, in Kubernetes' words.
+    /// Checks availability by requesting the root of the group version. *Errors*: a description of
+    /// the failure, worded as in Kubernetes.
     pub(crate) async fn check(&self, services: &dyn FindEndpoint) -> Result<(), CheckError> {
         let checks: Vec<_> = (0..CHECKS).map(|_| self.check_once(services).boxed()).collect();
-        // All of them run to their end, so that their connections can be used again.
+        // Let all checks run to completion, so that their connections can be reused.
         let results = futures::future::join_all(checks).await;
         // One success is enough. Of the errors, a fixed order keeps the reported one stable.
         let order =
@@ -79,7 +83,7 @@ impl ExtensionServer {
         }
     }
 
-    /// Fetches a document; none if no whole answer came.
+    /// Fetches a document. Returns `None` if no complete response arrives.
     pub(super) async fn get(
         &self,
         services: &dyn FindEndpoint,

@@ -1,4 +1,4 @@
-//! What the stages of a request add to its events.
+//! The annotations that request handling adds to the audit events of a request.
 
 use std::sync::Arc;
 
@@ -6,33 +6,35 @@ use parking_lot::Mutex;
 use schema::Value;
 use serde_json::Map;
 
-/// Texts by their names; clones share them.
+/// The audit annotations of one request, by key. Clones share the same annotations.
 #[derive(Debug, Clone, Default)]
 pub struct Annotations {
     texts: Arc<Mutex<Map<String, Value>>>,
-    /// Whether the events have the bodies of requests.
+    /// Whether the audit events include the request body.
     has_bodies: bool,
 }
 
 impl Annotations {
-    /// Of events that may have the bodies of requests.
+    /// Creates an empty set of annotations. `has_bodies` states whether the audit events may
+    /// include the request body.
     pub(crate) fn new(has_bodies: bool) -> Self {
         Self { has_bodies, ..Self::default() }
     }
 
-    /// Adds a text that shows a part of the request's body, where the events do so too.
+    /// Adds an annotation that reveals part of the request body, but only if the audit events
+    /// include request bodies.
     pub(crate) fn add_body(&self, name: String, text: String) {
         if self.has_bodies {
             self.add(name, text);
         }
     }
 
-    /// Adds a text, in place of an earlier one of that name.
+    /// Adds an annotation, replacing any earlier annotation with the same key.
     pub(crate) fn add(&self, name: String, text: String) {
         self.texts.lock().insert(name, text.into());
     }
 
-    /// The annotations as an event has them: an object, or null when nothing was noted.
+    /// Returns the annotations as a JSON object, or null if there are none.
     pub(crate) fn to_json(&self) -> Value {
         let all = self.texts.lock();
         if all.is_empty() { Value::Null } else { Value::Object(all.clone()) }

@@ -1,7 +1,7 @@
-//! The audit log: who asked for what, when, and how it was answered.
+//! The audit log, which records the user, the time and the outcome of each request.
 //!
-//! `policy` says what is recorded, `record` follows one request, `writer` keeps the disk away from
-//! requests. Must not know: who may do what; what a kind is.
+//! `policy` selects the requests to record, `record` tracks one request, and `writer` moves disk
+//! writes off the request path. Must not know: authorization rules; the structure of any kind.
 
 mod annotations;
 mod policy;
@@ -22,10 +22,10 @@ use writer::AuditQueue;
 
 use crate::metrics::{Family, MetricFamily};
 
-/// How long a request waits for the disk at most.
+/// The maximum time that a request waits for its audit event to be written.
 const WAIT_MAX: Duration = Duration::from_secs(5);
 
-/// The log.
+/// The audit log: a policy and a queue of events to write.
 #[derive(Debug)]
 pub struct AuditLog {
     policy: AuditPolicy,
@@ -33,9 +33,9 @@ pub struct AuditLog {
 }
 
 impl AuditLog {
-    /// Records to a file what a policy says.
+    /// Starts an audit log that writes the events selected by `policy` to `file`.
     ///
-    /// *Errors*: the system gives no thread.
+    /// *Errors*: the writer thread cannot be started.
     pub fn start(
         policy: AuditPolicy,
         mode: AuditMode,
@@ -49,7 +49,7 @@ impl AuditLog {
         self.lines.flush().await;
     }
 
-    /// Its metrics, with kube-apiserver's names.
+    /// Returns the audit metrics, under the names that kube-apiserver uses.
     pub(crate) fn metrics(&self) -> [MetricFamily; 2] {
         let [written, lost] = self.lines.counts().read();
         let counter = |name, help, count| {

@@ -1,7 +1,8 @@
-//! Which requests are recorded, and how much of each: the policy file.
+//! The audit policy file, which selects the requests to record and the level of detail for each.
 //!
-//! Invariants: the first rule that matches a request decides; what no rule matches is not recorded.
-//! Compat: `audit.k8s.io/v1` Policy, and kube-apiserver's words for what is wrong in one.
+//! Invariants: the first rule that matches a request decides, and a request that matches no rule is
+//! not recorded. Compat: the `audit.k8s.io/v1` Policy format, and kube-apiserver's messages for an
+//! invalid policy.
 
 use schema::Value;
 use schema::decode::{self, DecodeError, Limits};
@@ -10,7 +11,7 @@ use serde::Deserialize;
 use super::subject::AuditSubject;
 use crate::status::{FieldErrors, FieldPath};
 
-/// How much of a request is recorded.
+/// The level of detail at which a request is recorded.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum AuditLevel {
     #[default]
@@ -33,11 +34,11 @@ impl AuditLevel {
     }
 }
 
-/// When a request is recorded.
+/// A stage of request handling at which an audit event is written.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Stage {
     RequestReceived,
-    /// For watches alone, whose end may be far.
+    /// The response has started. This stage is for watches, which may end much later.
     ResponseStarted,
     ResponseComplete,
     Panic,
@@ -57,7 +58,7 @@ impl Stage {
     }
 }
 
-/// What is recorded of a request.
+/// The audit settings for a request: the level, and the stages and fields to omit.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(super) struct Scope {
     pub(super) level: AuditLevel,
@@ -65,7 +66,7 @@ pub(super) struct Scope {
     pub(super) omit_managed_fields: bool,
 }
 
-/// The policy.
+/// A parsed audit policy.
 #[derive(Debug)]
 pub struct AuditPolicy {
     rules: Vec<(PolicyRule, Scope)>,
@@ -120,8 +121,8 @@ struct GroupResources {
     resource_names: Vec<String>,
 }
 
-/// The members of a policy, of a rule, and of a rule's resources. A member that is misspelt would
-/// let a rule match more than it should.
+/// The known fields of a policy, of a rule, and of a rule's resources. Unknown fields are rejected,
+/// because a misspelled field would make a rule match more than intended.
 const MEMBERS: [&[&str]; 3] = [
     &["apiVersion", "kind", "metadata", "rules", "omitStages", "omitManagedFields"],
     &[
@@ -173,14 +174,15 @@ impl AuditPolicy {
         if rules.is_empty() { Err(AuditPolicyError::NoRules) } else { Ok(AuditPolicy { rules }) }
     }
 
-    /// What is recorded of a request; nothing where no rule matches.
+    /// Returns the audit settings for a request, or `None` if no rule matches or the matching rule
+    /// has level `None`.
     pub(super) fn scope(&self, subject: &AuditSubject<'_>) -> Option<&Scope> {
         let found = self.rules.iter().find(|(rule, _)| rule.matches(subject));
         found.map(|(_, scope)| scope).filter(|scope| scope.level != AuditLevel::None)
     }
 }
 
-/// The path of the first unknown field.
+/// Returns the path of the first unknown field in a policy.
 fn unknown_member(policy: &Value) -> Option<String> {
     let unknown = |value: &Value, depth: usize, path: &str| {
         let mut members = value.as_object().into_iter().flat_map(|map| map.keys());
@@ -258,7 +260,7 @@ fn check_resources(all: &[GroupResources], path: &FieldPath, errors: &mut FieldE
     }
 }
 
-/// Whether a list that may be empty allows a text.
+/// Returns whether `list` contains `text`. An empty list matches everything.
 fn allows(list: &[String], text: &str) -> bool {
     list.is_empty() || list.iter().any(|one| one == text)
 }

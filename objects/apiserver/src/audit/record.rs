@@ -1,8 +1,9 @@
-//! The record of one request: an event for each stage that the policy does not leave out.
+//! The audit record of one request, which writes an event for each stage that the policy does not
+//! omit.
 //!
-//! Invariants: every record has a last event, also if its request is cancelled; an event is one
-//! line; bodies are shared with the request, not copied, until a line is written.
-//! Compat: the members of `audit.k8s.io/v1` Event, in kube-apiserver's order.
+//! Invariants: every record has a final event, even if its request is cancelled. Each event is one
+//! line. Bodies are shared with the request and are not copied until a line is written. Compat: the
+//! fields of an `audit.k8s.io/v1` Event, in kube-apiserver's order.
 
 use std::net::IpAddr;
 use std::pin::Pin;
@@ -25,13 +26,14 @@ use super::writer::AuditMode;
 use super::{Annotations, AuditLog, AuditSubject};
 use crate::access::user::User;
 
-/// What is kept of a client's name for itself, in bytes.
+/// The maximum recorded length of the `User-Agent` header, in bytes.
 const USER_AGENT_BYTES_MAX: usize = 1024;
 
-/// Compat: kube-apiserver records a request whose client has gone as timed out.
+/// The status code for a cancelled request. Compat: kube-apiserver records a request whose client
+/// has disconnected as timed out.
 const CANCELLED: u16 = 504;
 
-/// What a request begins with.
+/// The parts of a request that are known before its body is read.
 #[derive(Debug)]
 pub(crate) struct RequestHead<'a> {
     pub(crate) id: &'a str,
@@ -42,12 +44,12 @@ pub(crate) struct RequestHead<'a> {
 
 type Frames = Arc<Mutex<Vec<Bytes>>>;
 
-/// The record of a request.
+/// The audit record of one request.
 #[derive(Debug)]
 pub(crate) struct Record {
     log: Arc<AuditLog>,
     scope: Scope,
-    /// Members that every event begins with, behind its stage.
+    /// The request's fields that are repeated in every event.
     request: Map<String, Value>,
     impersonated: Value,
     object: Value,
@@ -56,19 +58,21 @@ pub(crate) struct Record {
     content_type: String,
     body: Frames,
     is_refused: bool,
-    /// The status code of the event that dropping the record writes; `None` after the last event.
+    /// The status code for the event that is written when the record is dropped. `None` once the
+    /// final event has been written.
     unfinished_code: Option<u16>,
 }
 
-/// What every event begins with.
+/// The JSON prefix of every event.
 const BEGIN: &[u8] = br#"{"kind":"Event","apiVersion":"audit.k8s.io/v1""#;
 
-/// The members of an event, in order.
+/// The request fields of an event, in output order.
 const MEMBERS: [&str; 6] =
     ["requestURI", "verb", "user", "impersonatedUser", "sourceIPs", "userAgent"];
 
 impl AuditLog {
-    /// Begins the record of a request; none if the policy does not ask for one.
+    /// Starts the audit record of a request. Returns `None` if the policy does not record the
+    /// request.
     pub(crate) fn begin(
         self: &Arc<Self>,
         head: &RequestHead<'_>,
@@ -122,7 +126,8 @@ impl AuditLog {
     }
 }
 
-/// Compat: addresses from proxy headers come first, though any client can set those headers.
+/// Returns the source IPs of a request. Compat: addresses from proxy headers come first, although
+/// any client can set those headers.
 fn addresses(head: &RequestHead<'_>) -> Vec<String> {
     let said = |name: &str| {
         let texts = head.headers.get(name).map(|value| String::from_utf8_lossy(value.as_bytes()));
@@ -147,7 +152,7 @@ fn shortened(text: &str) -> String {
 #[derive(Debug, Default)]
 pub(crate) struct AnswerFacts {
     pub(crate) code: u16,
-    /// The body, if it is one document of JSON.
+    /// The response body, if it is a single JSON document.
     pub(crate) json: Vec<Bytes>,
 }
 
@@ -157,7 +162,7 @@ impl Record {
         self.impersonated = user.to_json();
     }
 
-    /// What the authorizer said.
+    /// Records the authorizer's decision and reason.
     pub(crate) fn decided(&mut self, is_allowed: bool, reason: &str) {
         let decision = if is_allowed { "allow" } else { "forbid" };
         for (name, text) in [("decision", decision), ("reason", reason)] {
@@ -165,43 +170,45 @@ impl Record {
         }
     }
 
-    /// Where the stages that follow add to the events.
+    /// Returns a handle through which later stages add annotations to the events.
     pub(crate) fn annotations(&self) -> Annotations {
         self.annotations.clone()
     }
 
-    /// Follows the request's body.
+    /// Returns the buffer in which the request body is captured as it is read.
     pub(crate) fn follow(&self) -> Frames {
         Arc::clone(&self.body)
     }
 
-    /// The same for a request that was refused for its credential: compat, it has one event.
+    /// Marks the request as having failed authentication. Compat: such a request has only one
+    /// event.
     pub(crate) fn of_refused(mut self) -> Self {
         self.is_refused = true;
         self
     }
 
-    /// The request is about to be answered. Returns whether it may be: false where what is not
-    /// recorded is refused.
+    /// Writes the `RequestReceived` event and returns whether the request may proceed. Returns
+    /// false only in `blocking-strict` mode, if the event could not be written.
     pub(crate) async fn received(&self) -> bool {
         let Some(line) = self.line(Stage::RequestReceived, None) else { return true };
         self.log.lines.put(line).await || self.log.lines.mode() != AuditMode::BlockingStrict
     }
 
-    /// The answer is ready.
+    /// Writes the final event for a completed response.
     pub(crate) async fn completed(mut self, facts: &AnswerFacts) {
         self.unfinished_code = None;
         let stage = if self.is_refused { Stage::ResponseStarted } else { Stage::ResponseComplete };
         self.put(stage, facts).await;
     }
 
-    /// Records the start of a streamed response. Dropping the record records its end.
+    /// Records the start of a streamed response. The end of the response is recorded when the
+    /// record is dropped.
     pub(crate) async fn started(&mut self, facts: &AnswerFacts) {
         self.unfinished_code = Some(facts.code);
         self.put(Stage::ResponseStarted, facts).await;
     }
 
-    /// There is no answer.
+    /// Writes the `Panic` event for a request whose handler panicked.
     pub(crate) async fn panicked(mut self, facts: &AnswerFacts) {
         self.unfinished_code = None;
         self.put(Stage::Panic, facts).await;
@@ -213,7 +220,7 @@ impl Record {
         }
     }
 
-    /// The event of a stage; `None` where the policy leaves it out.
+    /// Serializes the event for a stage. Returns `None` if the policy omits that stage.
     fn line(&self, stage: Stage, facts: Option<&AnswerFacts>) -> Option<Vec<u8>> {
         if self.scope.omit_stages.contains(&stage) {
             return None;
@@ -282,7 +289,7 @@ impl Record {
         }
     }
 
-    /// What the client sent, as far as it can be read.
+    /// Decodes the captured request body. Returns `None` if the body is empty or cannot be decoded.
     fn request_object(&self) -> Option<Value> {
         let bytes = self.body.lock().concat();
         let media = self.content_type.split(';').next().unwrap_or_default().trim();
@@ -306,7 +313,7 @@ impl Record {
     }
 }
 
-/// Takes the owners of fields out of an object, or out of all objects of a list.
+/// Removes `managedFields` from an object, or from all items of a list.
 fn drop_managed_fields(object: &mut Value) {
     if let Some(metadata) = object.get_mut("metadata").and_then(Value::as_object_mut) {
         metadata.remove("managedFields");
@@ -315,7 +322,8 @@ fn drop_managed_fields(object: &mut Value) {
     items.into_iter().flatten().for_each(drop_managed_fields);
 }
 
-/// The recorded status: all of an error or report, but only the code for an object.
+/// Builds the `responseStatus` of an event: the details of a `Status` response, or only the code
+/// for any other response.
 fn status(code: u16, answer: &[u8]) -> Value {
     const BEGIN: &[u8] = b"{\"kind\":\"Status\"";
     let mut status = json!({"metadata": {}, "code": code});
@@ -335,22 +343,22 @@ fn time(time: Timestamp) -> Value {
     time.strftime("%Y-%m-%dT%H:%M:%S%.6fZ").to_string().into()
 }
 
-/// The members of an object of JSON, written in order.
+/// A writer for the fields of a JSON object, which keeps them in order.
 struct Members(Vec<u8>);
 
 impl Members {
-    /// Adds a member; null is left out.
+    /// Appends a field, unless its value is null.
     fn add(&mut self, name: &str, value: &Value) {
         if !value.is_null() {
             self.add_json(name, value.to_string().as_bytes());
         }
     }
 
-    /// Adds a member that is JSON already.
+    /// Appends a field whose value is already serialized as JSON.
     fn add_json(&mut self, name: &str, json: &[u8]) {
         self.0.extend_from_slice(format!(",\"{name}\":").as_bytes());
         if json.contains(&b'\n') {
-            // Written for people: an event is one line.
+            // The JSON is pretty-printed. Compact it, because an event must be one line.
             let value = serde_json::from_slice::<Value>(json).unwrap_or_default();
             self.0.extend_from_slice(value.to_string().as_bytes());
         } else {
@@ -374,10 +382,10 @@ impl Drop for Record {
     }
 }
 
-/// A request's body, of which a record keeps what is read.
+/// A request body that captures the bytes read from it for the audit record.
 pub(crate) struct AuditedBody<B> {
     pub(crate) body: B,
-    /// Where it is kept; nowhere for what is not recorded.
+    /// The buffer for the captured bytes. `None` if the request is not audited.
     pub(crate) frames: Option<Frames>,
 }
 

@@ -1,21 +1,23 @@
-//! What a request is about, as rules of the policy and the record name it.
+//! The request attributes that audit policy rules match and that audit events record.
 
 use crate::access::user::User;
 
 /// The user and action of an audited request.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct AuditSubject<'a> {
-    /// `None` if the credential was invalid.
+    /// The authenticated user. `None` if the credential was invalid.
     pub(crate) user: Option<&'a User>,
-    /// As roles grant it; for a page, the method in lower case.
+    /// The verb as RBAC rules name it. For a non-resource path, the verb is the HTTP method in
+    /// lower case.
     pub(crate) verb: &'a str,
-    /// The path, without the query.
+    /// The request path, without the query.
     pub(crate) path: &'a str,
-    /// None for a page.
+    /// The target of the request. `None` for a non-resource path.
     pub(crate) object: Option<AuditedObject<'a>>,
 }
 
-/// The object or the collection that a path names. Empty texts stand for what it does not name.
+/// The object or collection that a path names. An empty string means that the path does not specify
+/// the attribute.
 #[derive(Debug, Clone, Copy, Default)]
 pub(crate) struct AuditedObject<'a> {
     pub(crate) group: &'a str,

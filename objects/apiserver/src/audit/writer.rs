@@ -1,6 +1,6 @@
-//! The audit log file: a dedicated thread writes the lines that requests queue.
+//! Writes the audit log file. Requests queue lines, and a dedicated thread writes them.
 //!
-//! Invariants: the queue is bounded in bytes; no request waits for the disk indefinitely, and every
+//! Invariants: the queue is bounded in bytes, no request waits for the disk indefinitely, and every
 //! dropped line is counted.
 
 use std::io::Write;
@@ -10,18 +10,20 @@ use std::time::Duration;
 
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc, oneshot};
 
-/// Lines that wait at most, in KiB. One that is larger counts as this much.
+/// The maximum total size of the queued lines, in KiB. A single larger line is counted as this
+/// size.
 const WAITING_KIB_MAX: u32 = 64 * 1024;
 
-/// Whether requests wait for their lines. Compat: `--audit-log-mode`.
+/// Whether requests wait until their audit events are written. Compat: `--audit-log-mode`.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub enum AuditMode {
-    /// They do not; a line that finds no room is lost.
+    /// Requests do not wait. An event is dropped if the queue is full.
     Batch,
-    /// They do, for a while; then they go on without it.
+    /// Requests wait for a limited time, and then proceed even if the event was not written.
     #[default]
     Blocking,
-    /// The same, but a request that cannot be recorded before it is answered is refused.
+    /// Like `Blocking`, but a request is rejected if its first event cannot be written before the
+    /// request is handled.
     BlockingStrict,
 }
 
@@ -31,18 +33,18 @@ struct AuditLine {
     written: Option<oneshot::Sender<bool>>,
 }
 
-/// Hands lines to the thread that writes them.
+/// The queue that passes audit lines to the writer thread.
 #[derive(Debug)]
 pub(super) struct AuditQueue {
     mode: AuditMode,
-    /// How long a request waits until its line is written.
+    /// The maximum time that a request waits for its line to be written.
     wait_max: Duration,
     room: Arc<Semaphore>,
     sender: mpsc::UnboundedSender<AuditLine>,
     counts: Arc<LineCounts>,
 }
 
-/// How many lines were written, and how many were lost.
+/// The numbers of written and dropped lines.
 #[derive(Debug, Default)]
 pub(super) struct LineCounts {
     written: AtomicU64,
@@ -56,7 +58,7 @@ impl LineCounts {
 }
 
 impl AuditQueue {
-    /// Starts the thread. *Errors*: the system gives none.
+    /// Starts the writer thread. *Errors*: the thread cannot be created.
     pub(super) fn start(
         mode: AuditMode,
         wait_max: Duration,
@@ -79,7 +81,8 @@ impl AuditQueue {
         &self.counts
     }
 
-    /// Records a line. Returns whether it is written, or is queued in a mode that does not wait.
+    /// Queues a line and, in the blocking modes, waits for it to be written. Returns whether the
+    /// line was written or, in batch mode, queued.
     pub(super) async fn put(&self, bytes: Vec<u8>) -> bool {
         if self.mode == AuditMode::Batch {
             return self.leave(bytes);
@@ -99,7 +102,7 @@ impl AuditQueue {
         is_written
     }
 
-    /// Records a line without waiting, if there is room.
+    /// Queues a line without waiting. Drops the line and returns false if the queue is full.
     pub(super) fn leave(&self, bytes: Vec<u8>) -> bool {
         let room = Arc::clone(&self.room).try_acquire_many_owned(kib(&bytes));
         let line = room.map(|room| AuditLine { bytes, _room: room, written: None });
@@ -115,7 +118,8 @@ impl AuditQueue {
     }
 
     fn lose(&self) {
-        // One line of the log for each power of two: a full disk would fill it, too.
+        // Log only when the count reaches a power of two, so that a full disk does not also flood
+        // the server log.
         let lost = self.counts.lost.fetch_add(1, Ordering::Relaxed) + 1;
         if lost.is_power_of_two() {
             tracing::error!(lost, "requests are missing in the audit log: it cannot be written");
@@ -183,7 +187,8 @@ mod tests {
         let (go, lines) = stuck(AuditMode::Batch);
         let large = || vec![b'x'; 16 * 1024 * 1024 - 1024];
         let taken = (0..10).filter(|_| lines.leave(large())).count();
-        // The first may have left the queue, but keeps its room while it is written.
+        // The first line may have left the queue, but still uses capacity while it is being
+        // written.
         assert_eq!(taken, 4);
         assert_eq!(lines.counts().read()[1], 6);
         drop(go);

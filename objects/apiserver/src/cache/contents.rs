@@ -1,11 +1,13 @@
-//! All objects of a cache at once, for readers in the server that look on every request.
+//! Access to the entire contents of a cache, for internal readers that consult the cache on every
+//! request.
 
 use std::sync::Arc;
 
 use super::state::CacheState;
 use super::{Cache, CacheError, Object};
 
-/// Changes when a cache's objects change, but not when the store moves on without them.
+/// A version that changes when the cached objects change, but not when the store's revision
+/// advances because of other keys.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct ContentsVersion(u64, u64);
 
@@ -14,14 +16,15 @@ impl ContentsVersion {
         Self(state.life, state.recent.end())
     }
 
-    /// Whether the cache was not reloaded in between, so that equal revisions mean equal objects.
+    /// Returns whether the cache was not reloaded between the two versions. If so, equal revisions
+    /// imply equal objects.
     pub(crate) fn is_of_same_load(self, other: Self) -> bool {
         self.0 == other.0
     }
 }
 
 impl Cache {
-    /// Whether it is filled and has no object.
+    /// Returns whether the cache has been filled and contains no objects.
     pub(crate) fn is_known_empty(&self) -> bool {
         self.shared.look(|state| state.ready && state.snapshot.len() == 0)
     }
@@ -30,9 +33,10 @@ impl Cache {
         self.shared.look(ContentsVersion::of)
     }
 
-    /// Returns all objects in the order of their keys.
+    /// Returns all objects in key order.
     ///
-    /// *Errors*: it is not filled in time, or an object has never been read.
+    /// *Errors*: the cache is not filled in time, or it contains an object that has never been
+    /// readable.
     pub(crate) async fn contents(&self) -> Result<(ContentsVersion, Vec<Arc<Object>>), CacheError> {
         self.ready().await?;
         let (version, snapshot) =

@@ -1,46 +1,46 @@
-//! The errors of a cache, with Kubernetes' messages.
+//! The errors of the watch cache, with Kubernetes' messages.
 //!
-//! Must not know: the wire form of a `Status`; the variants say which one it is.
+//! Must not know: the wire format of a `Status`. Each variant documents the status that it maps to.
 
 use std::fmt;
 
 use super::ObjectError;
 use crate::storage::{Revision, StorageError};
 
-/// Why a read or a watch was refused.
+/// The reason why a read or a watch failed.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum CacheError {
     /// 400 `BadRequest` with this message.
     BadRequest(String),
-    /// A `resourceVersion` that is not a number, of a get or a watch: 500 and 422 at the real
-    /// server.
+    /// The `resourceVersion` of a get or a watch is not a number. kube-apiserver returns 500 for a
+    /// get and 422 for a watch.
     InvalidResourceVersion {
-        /// The text that was sent.
+        /// The value that the client sent.
         text: String,
     },
-    /// 410 `Expired`: the revision is gone.
+    /// 410 `Expired`: the requested revision is no longer available.
     Expired {
-        /// The message.
+        /// The error message.
         message: String,
-        /// For `metadata.continue`: goes on at the newest revision.
+        /// A token for `metadata.continue` that resumes the list at the latest revision.
         continue_token: Option<String>,
     },
     /// 504 `Timeout` with the cause `ResourceVersionTooLarge`.
     TooLargeResourceVersion {
-        /// The revision that was asked for.
+        /// The requested revision.
         asked: Revision,
-        /// The newest one known.
+        /// The latest revision that the cache knows.
         current: Revision,
-        /// For `details.retryAfterSeconds`.
+        /// The value for `details.retryAfterSeconds`.
         retry_after_seconds: u32,
     },
-    /// 500 `InternalError` without the usual words before it: the request's time is up.
+    /// 500 `InternalError` without the usual message prefix: the request's deadline has passed.
     Deadline,
     /// 429 `TooManyRequests`: the cache is still being filled.
     NotReady,
-    /// A stored value that cannot be read: 500.
+    /// 500: a stored value cannot be decoded.
     Corrupt {
-        /// Which one, and why.
+        /// A message that names the key and the cause.
         message: String,
     },
     /// The store failed.
@@ -48,17 +48,18 @@ pub enum CacheError {
 }
 
 impl CacheError {
-    /// The list's revision was compacted away.
+    /// Returns the error for a list whose revision has been compacted.
     pub(crate) fn list_expired() -> Self {
         Self::expired("The resourceVersion for the provided list is too old.")
     }
 
-    /// The watch's first revision is neither in the ring nor in the store.
+    /// Returns the error for a watch whose start revision is older than the retained history.
     pub(crate) fn watch_expired(asked: Revision, oldest: Revision) -> Self {
         Self::expired(format!("too old resource version: {asked} ({oldest})"))
     }
 
-    /// The pages' revision was compacted away; `token` goes on without consistency.
+    /// Returns the error for a paginated list whose revision has been compacted. `token` lets the
+    /// client continue with an inconsistent list.
     pub(crate) fn continue_expired(token: String) -> Self {
         CacheError::Expired {
             message: "The provided continue parameter is too old to display a consistent list \
@@ -83,7 +84,7 @@ impl From<StorageError> for CacheError {
     }
 }
 
-/// Compat: the message begins as kube-apiserver's does.
+/// Compat: the message starts with the same text as kube-apiserver's.
 impl From<ObjectError> for CacheError {
     fn from(ObjectError { key, revision, reason, is_encrypted }: ObjectError) -> Self {
         if is_encrypted {

@@ -1,9 +1,10 @@
-//! The cache's one task: reads everything once, then follows the store's watch for ever.
+//! The cache's background task, which lists all objects once and then follows the store's watch.
 //!
-//! The path of a change: a batch of the watch → each value read as an object → applied to a copy of
-//! the snapshot → swapped in, with the events for watchers. A lost watch is opened again from the
-//! revision after the last one seen, so that nothing is missed; if that revision was compacted, or
-//! the store was restored, everything is read again and existing watchers are ended.
+//! For each batch from the watch, the task decodes the values, applies them to a copy of the
+//! snapshot, and publishes that copy together with the events for watchers. A broken watch is
+//! reopened at the revision after the last one seen, so no change is missed. If that revision was
+//! compacted or the store was restored, the task lists all objects again and existing watchers are
+//! closed.
 //!
 //! Must not know: readers and watchers.
 
@@ -25,7 +26,7 @@ use crate::storage::{
     StoredValue, WatchFrom,
 };
 
-/// Why a watch is no longer followed.
+/// The reason why the task stopped following a watch.
 #[derive(Debug, thiserror::Error)]
 enum FollowError {
     #[error(transparent)]
@@ -36,7 +37,7 @@ enum FollowError {
     Decryptable,
 }
 
-/// Runs until it is aborted.
+/// Keeps the cache up to date until the task is aborted.
 pub(super) async fn run(shared: Arc<SharedCache>) {
     let mut restores = shared.restores.subscribe();
     loop {
@@ -49,7 +50,7 @@ pub(super) async fn run(shared: Arc<SharedCache>) {
     }
 }
 
-/// Returns when the cache has to be filled again.
+/// Fills the cache and follows the watch. Returns when the cache must be reloaded.
 async fn fill_and_follow(shared: &SharedCache, restores_seen: u64) {
     let (prefix, mut pause) = (&shared.shape.prefix, RETRY_PAUSE);
     loop {
@@ -67,13 +68,13 @@ async fn fill_and_follow(shared: &SharedCache, restores_seen: u64) {
     }
 }
 
-/// Waits before another try, the next time longer.
+/// Sleeps before a retry, and doubles the delay for the next retry.
 async fn wait(pause: &mut Duration) {
     tokio::time::sleep(*pause).await;
     *pause = (*pause * 2).min(RETRY_PAUSE_MAX);
 }
 
-/// Everything under the prefix, at one revision.
+/// Reads all objects under the prefix at a single revision.
 async fn read_all(shared: &SharedCache) -> Result<(CacheSnapshot, Revision), StorageError> {
     let prefix = &shared.shape.prefix;
     let (mut objects, mut revision, mut start) = (Vec::new(), Revision::NONE, None::<String>);
@@ -92,12 +93,12 @@ async fn read_all(shared: &SharedCache) -> Result<(CacheSnapshot, Revision), Sto
     }
 }
 
-/// Logs a value that an operator has to repair or delete.
+/// Logs an unreadable value, which an operator must repair or delete.
 fn report(error: &ObjectError) {
     tracing::error!(%error, "skipping a stored object that cannot be read");
 }
 
-/// Follows the watch across reconnects; ends when the cache has to be filled again.
+/// Follows the store's watch across reconnects. Returns when the cache must be reloaded.
 async fn follow(shared: &SharedCache) -> FollowError {
     let (mut pause, mut is_reconnect) = (RETRY_PAUSE, false);
     loop {
@@ -138,15 +139,16 @@ async fn open(shared: &SharedCache, is_reconnect: bool) -> Result<StorageWatch, 
     Ok(watching)
 }
 
-/// One watch that is followed.
+/// The state of one open watch on the store.
 struct Follower<'a> {
     shared: &'a SharedCache,
     watching: StorageWatch,
-    /// When the pending progress request was sent.
+    /// The time at which the pending progress request was sent.
     asked: Option<Instant>,
-    /// Progress was wanted again since then: the pending answer may be too old for that.
+    /// Whether a reader needed progress after the pending request was sent. The pending response
+    /// may be too old for that reader.
     again: bool,
-    /// A response has arrived, so the store is reachable.
+    /// Whether any response has arrived, which shows that the store is reachable.
     heard: bool,
 }
 
@@ -212,7 +214,7 @@ impl<'a> Follower<'a> {
     }
 }
 
-/// Applies one change; `None` if it produces no event.
+/// Applies one change to the snapshot. Returns `None` if the change produces no event.
 fn apply(
     shared: &SharedCache,
     snapshot: &mut CacheSnapshot,

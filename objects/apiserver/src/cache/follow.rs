@@ -1,24 +1,24 @@
 //! Keeps data that is derived from a cache's objects up to date.
 //!
-//! Invariant: a follower gets every object once, then every change. After a gap it gets all objects
-//! again, replacing the earlier ones.
+//! Invariant: a follower gets every object once, and then every change. After a gap, the follower
+//! gets all objects again as a replacement for the earlier set.
 
 use std::sync::Arc;
 use std::time::Duration;
 
 use super::{Cache, Object, WatchEvent, WatchQuery};
 
-/// How long it waits before it begins again.
+/// The delay before a follower reopens a watch that has ended.
 const AGAIN: Duration = Duration::from_millis(200);
 
-/// An update for a follower.
+/// An update for code that follows a cache.
 #[derive(Debug)]
 pub(crate) enum FollowEvent {
-    /// These are all objects.
+    /// The complete set of objects, which replaces any earlier set.
     All(Vec<Arc<Object>>),
-    /// An object is new, or is so now.
+    /// An object was created or modified.
     Put(Arc<Object>),
-    /// An object is gone.
+    /// An object was deleted.
     Gone(Arc<Object>),
 }
 

@@ -1,8 +1,9 @@
-//! Lists: which revision is meant, and from where it is answered.
+//! Serves lists: determines the requested revision, and whether to read from the cache or from the
+//! store.
 //!
 //! *Source*: Kubernetes' rules for `resourceVersion` and `resourceVersionMatch` on lists, as its
-//! caching storage follows them: whatever the cache can answer at the revision that is meant, it
-//! answers; only older states are read from the store.
+//! caching storage implements them. A list is served from the cache if the cache has the requested
+//! revision, and only older states are read from the store.
 //!
 //! Must not know: HTTP.
 
@@ -17,24 +18,24 @@ use super::token::ContinueToken;
 use super::{CacheError, ListPage, ListQuery, Match, Object, unreadable};
 use crate::storage::{PageRequest, Revision, StorageError};
 
-/// The state that a list means.
+/// The revision that a list request selects.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum ListState {
-    /// The newest at the time of the request.
+    /// The latest revision at the time of the request.
     Newest,
-    /// Any that is at least this new.
+    /// Any revision that is at least this new.
     NotOlder(Revision),
-    /// This one.
+    /// Exactly this revision.
     Exact(Revision),
 }
 
-/// A list with everything read that was text.
+/// A list query with its resource version and continue token parsed.
 struct ListPlan<'a> {
     query: &'a ListQuery,
     meant: ListState,
-    /// What the places listed begin with: `namespace/`, or nothing.
+    /// The prefix of the relative keys to list: `namespace/`, or empty.
     scope: String,
-    /// Where the list begins, behind the scope.
+    /// The key at which the list starts, relative to `scope`.
     start: String,
     limit: usize,
 }
@@ -64,11 +65,12 @@ impl<'a> ListPlan<'a> {
         let meant = match query.resource_version_match {
             Some(Match::Exact) => ListState::Exact(revision),
             None if unset => ListState::Newest,
-            // Compat: with a limit, a revision without a match means exactly that one.
+            // Compat: with a limit, a `resourceVersion` without `resourceVersionMatch` means
+            // exactly that revision.
             None if query.limit > 0 && revision != Revision::NONE => ListState::Exact(revision),
             None | Some(Match::NotOlderThan) => ListState::NotOlder(revision),
         };
-        // Compat: a list that may be as old as it likes is answered whole.
+        // Compat: a list with `resourceVersion=0` ignores the limit and returns all objects.
         let limit = if version == Some("0") { 0 } else { query.limit };
         Ok(ListPlan { query, meant, scope, start: String::new(), limit })
     }
@@ -83,7 +85,7 @@ impl<'a> ListPlan<'a> {
         self.query.name.is_none() && self.query.selection.is_all()
     }
 
-    /// The part of a snapshot that is meant.
+    /// Returns the requested page of a snapshot.
     fn cut(&self, snapshot: &CacheSnapshot, revision: Revision) -> ListPage {
         let (mut from, to) = snapshot.range(&self.scope);
         if !self.start.is_empty() {
@@ -108,7 +110,7 @@ impl<'a> ListPlan<'a> {
         self.listed(items, revision, left)
     }
 
-    /// Puts the answer together; `left` objects stand behind the last one.
+    /// Assembles a page. `left` is the number of objects that follow the last item.
     fn listed(&self, items: Vec<Arc<Object>>, revision: Revision, left: usize) -> ListPage {
         let last = items.last().filter(|_| left > 0);
         let continue_token = last.map(|last| {
@@ -120,7 +122,7 @@ impl<'a> ListPlan<'a> {
     }
 }
 
-/// Answers a list.
+/// Serves a list request.
 pub(super) async fn list(shared: &SharedCache, query: &ListQuery) -> Result<ListPage, CacheError> {
     let plan = ListPlan::new(shared, query)?;
     match plan.meant {
@@ -139,8 +141,8 @@ fn present(shared: &SharedCache, plan: &ListPlan<'_>) -> ListPage {
     plan.cut(&snapshot, revision)
 }
 
-/// From the cache once it has caught up; from the store itself where it does not in time, or cannot
-/// know that it has.
+/// Serves a consistent list from the cache once the cache has caught up. Falls back to the store if
+/// the cache does not catch up in time or the store sends no progress notifications.
 async fn newest(shared: &SharedCache, plan: &ListPlan<'_>) -> Result<ListPage, CacheError> {
     if shared.tells_progress.load(Ordering::Relaxed) && shared.look(|state| state.ready) {
         let (passed, restores_seen) = shared.look(|state| (state.passed, state.restores_seen));
@@ -168,7 +170,7 @@ async fn exact(
     stored(shared, plan, revision).await
 }
 
-/// Reads from the store, page by page until the limit is filled.
+/// Serves a list from the store, reading page by page until the limit is reached.
 async fn stored(
     shared: &SharedCache,
     plan: &ListPlan<'_>,
@@ -200,14 +202,16 @@ async fn stored(
                 items.push(object);
             }
         }
-        // Only the cache knows whether these are single objects, or a key is missing.
+        // Only the cache knows whether just these objects are undecryptable or an encryption key is
+        // missing.
         let undecryptable = unreadable::undecryptable(stand_ins.iter());
         if !undecryptable.is_empty()
             && (shared.lacks_key.load(Ordering::Relaxed) || shared.wait_ready().await.is_err())
         {
             return Err(refused(shared, plan, revision, unreadable::missing_key(undecryptable)));
         }
-        // The caller asks the cache which objects are unreadable, so the cache must know them.
+        // The caller queries the cache for unreadable objects afterwards, so wait until the cache
+        // has seen these objects.
         if let Some(newest) = stand_ins.iter().map(|object| object.revision()).max() {
             shared.wait_passed(newest).await?;
         }
@@ -232,7 +236,8 @@ fn refused(
             CacheError::continue_expired(token.encode())
         }
         StorageError::Compacted { .. } => CacheError::list_expired(),
-        // Compat: while the cache cannot be filled, only a plain page is answered by the store.
+        // Compat: while the cache cannot be filled, the store serves only lists with a limit and
+        // without a selector.
         StorageError::Unreadable(_)
             if (plan.limit == 0 || !plan.selects_all()) && !shared.look(|state| state.ready) =>
         {

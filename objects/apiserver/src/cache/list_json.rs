@@ -1,6 +1,6 @@
-//! The JSON of a list, written piece by piece from the cached bytes of its objects.
+//! Serializes a list as JSON in chunks, from the cached bytes of its objects.
 //!
-//! Invariant: a list on its way to a client holds one pointer for each object and no copy of it,
+//! Invariant: a list that is being sent holds only a pointer to each object and never a copy,
 //! however slowly the client reads. Must not know: HTTP.
 
 use std::sync::Arc;
@@ -9,26 +9,27 @@ use bytes::{BufMut as _, Bytes, BytesMut};
 
 use super::{ListPage, Object};
 
-/// A piece stays in the processor's cache until it is encrypted. A larger object is a piece alone.
+/// The maximum size of a chunk, small enough to stay in the CPU cache until the chunk is encrypted.
+/// A larger object gets a chunk of its own.
 const PIECE_BYTES: usize = 64 * 1024;
 const TAIL: &str = "]}\n";
 
-/// An iterator over the pieces.
+/// An iterator over the chunks of a JSON list.
 #[derive(Debug, Clone)]
 pub struct ListJson {
-    /// Empty once it is written.
+    /// The JSON before the first item. Empty once it has been written.
     head: String,
-    /// What stands before the body of each item.
+    /// The JSON that precedes the body of each item.
     item_head: String,
     items: std::vec::IntoIter<Arc<Object>>,
     bytes_left: usize,
 }
 
 impl ListJson {
-    /// `kind` is that of the list (`PodList`).
+    /// Creates the serializer for a list. `kind` is the list's kind, such as `PodList`.
     ///
-    /// Compat: only the items of custom resources name their kind, `item_kind`; and only their
-    /// lists have `continue` even when it is empty.
+    /// Compat: only the items of custom resources include their kind, `item_kind`, and only lists
+    /// of custom resources include an empty `continue` field.
     #[must_use]
     pub fn new(list: &ListPage, kind: &str, api_version: &str, item_kind: Option<&str>) -> Self {
         let mut metadata = format!("\"resourceVersion\":\"{}\"", list.revision);
@@ -49,13 +50,13 @@ impl ListJson {
         Self { head, item_head, items: list.items.clone().into_iter(), bytes_left }
     }
 
-    /// The size of all pieces that are still to come.
+    /// Returns the total size of the remaining chunks.
     #[must_use]
     pub fn bytes_left(&self) -> usize {
         self.bytes_left
     }
 
-    /// All of it in one piece.
+    /// Serializes the rest of the list as a single chunk.
     #[must_use]
     pub fn whole(mut self) -> Bytes {
         self.piece(usize::MAX).unwrap_or_default()

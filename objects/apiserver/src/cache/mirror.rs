@@ -1,5 +1,5 @@
-//! The objects of a cache, parsed once and kept by name, for code that looks at all of them
-//! whenever one changes.
+//! Keeps a parsed copy of a cache's objects by name, for code that examines all objects whenever
+//! one changes.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -10,10 +10,10 @@ use tokio::sync::Notify;
 
 use super::{Cache, FollowEvent, Object};
 
-/// Parsed objects by their names.
+/// Parsed objects, keyed by name.
 pub(crate) type ByName<T> = BTreeMap<String, Arc<T>>;
 
-/// See the module's page.
+/// A parsed copy of all objects in a cache.
 pub(crate) struct Mirror<T>(Mutex<Option<ByName<T>>>);
 
 impl<T: DeserializeOwned> Mirror<T> {
@@ -21,12 +21,12 @@ impl<T: DeserializeOwned> Mirror<T> {
         Self(Mutex::new(None))
     }
 
-    /// The objects; none until the cache was read once.
+    /// Returns the current objects, or `None` until the cache has been read once.
     pub(crate) fn now(&self) -> Option<ByName<T>> {
         self.0.lock().clone()
     }
 
-    /// Follows a cache for ever, and notifies after each change.
+    /// Follows a cache forever, and signals `changed` after each change.
     pub(crate) async fn follow(&self, cache: &Cache, changed: &Notify) {
         let parse = |object: &Arc<Object>| {
             let parsed = serde_json::from_slice(&object.json()).ok()?;

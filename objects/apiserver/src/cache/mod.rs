@@ -1,18 +1,19 @@
-//! The watch cache of one resource: what gets, lists and watches are answered from.
+//! The watch cache of one resource, which serves gets, lists and watches.
 //!
-//! Filled by a list and a watch of the storage under one key prefix, and kept by one task. Reads
-//! take a snapshot, which costs no more than a pointer; watchers read the same recent changes from
-//! one ring, each at its own pace, so that none holds up another and none costs memory of its own.
+//! One task fills the cache by listing and watching a key prefix in the storage. Reads take a
+//! snapshot, which only copies a pointer. All watchers read recent changes from one ring buffer,
+//! each at its own pace, so no watcher blocks another or needs a buffer of its own.
 //!
 //! Invariants:
 //! - A snapshot is the state of the store under the prefix at one revision.
-//! - A list without a `resourceVersion` shows every write that was answered before it began, also
-//!   writes of other API servers: it asks the store for its revision and waits until the watch has
-//!   passed it.
-//! - A watcher sees every change it asked for, once, in order; or it is ended.
-//! - An object's bytes exist once, whatever the number of watchers and lists that send them.
+//! - A list without a `resourceVersion` includes every write that was acknowledged before the list
+//!   began, including writes through other API servers. The list gets the store's current revision
+//!   and waits until the cache has reached it.
+//! - A watcher sees every matching change exactly once and in order, or the watcher is closed.
+//! - An object's bytes are stored once, regardless of how many watchers and lists send them.
 //!
-//! Must not know: HTTP; how a kind looks; how selectors are written.
+//!
+//! Must not know: HTTP; the structure of any kind; selector syntax.
 
 mod contents;
 mod error;
@@ -80,14 +81,15 @@ impl Drop for Cache {
 }
 
 impl Cache {
-    /// Starts the cache's task on the current runtime. The cache fills itself from then on, and
-    /// stops when the last `Arc` of it is dropped; its watchers end then.
+    /// Starts the cache's task on the current runtime. The cache fills itself in the background.
+    /// When the last `Arc` is dropped, the task stops and the watchers are closed.
     #[must_use]
     pub fn start(storage: Arc<dyn Storage>, shape: ObjectShape) -> Arc<Cache> {
         Self::start_among(storage, shape, Restores::default())
     }
 
-    /// Starts one of several caches that all reload when one of them notices a restore.
+    /// Starts a cache in a group of caches that all reload when any of them detects a restore of
+    /// the store.
     pub(crate) fn start_among(
         storage: Arc<dyn Storage>,
         shape: ObjectShape,
@@ -104,34 +106,35 @@ impl Cache {
         self.shared.close();
     }
 
-    /// How this resource's objects are read and named.
+    /// Returns the description of how this resource's objects are keyed and decoded.
     #[must_use]
     pub fn shape(&self) -> &ObjectShape {
         &self.shared.shape
     }
 
-    /// Reads a stored value as this resource's object.
+    /// Decodes a stored value as an object of this resource.
     pub fn read(&self, stored: &StoredValue) -> Result<Arc<Object>, CacheError> {
         Ok(Object::read(self.shape(), stored)?)
     }
 
-    /// The object as the cache has it now, however old that is: a first guess for a write.
+    /// Returns the cached object, which may be stale. Writes use this object as a first guess of
+    /// the current state.
     #[must_use]
     pub fn peek(&self, namespace: Option<&str>, name: &str) -> Option<Arc<Object>> {
         self.entry(namespace, name).filter(|object| !object.is_placeholder())
     }
 
-    /// Returns the cached object, or what stands in for it.
+    /// Returns the cached object, or its stand-in if the stored value is unreadable.
     fn entry(&self, namespace: Option<&str>, name: &str) -> Option<Arc<Object>> {
         let key = self.shape().key(namespace, name);
         let place = key.strip_prefix(&self.shape().prefix)?;
         self.shared.cached(place)
     }
 
-    /// The objects of a namespace as the cache has them now, in the order of their names. Every
-    /// write may call this: an empty cache returns at once.
+    /// Returns the currently cached objects of a namespace, sorted by name. This is cheap enough
+    /// for every write, because an empty cache returns immediately.
     ///
-    /// *Errors*: [`CacheError::NotReady`], if it is not filled within three seconds.
+    /// *Errors*: [`CacheError::NotReady`] if the cache is not filled within three seconds.
     pub async fn in_namespace(&self, namespace: &str) -> Result<Vec<Arc<Object>>, CacheError> {
         let look = || self.shared.look(|state| (state.ready, state.snapshot.clone()));
         let (is_ready, mut snapshot) = look();
@@ -146,8 +149,8 @@ impl Cache {
         Ok(snapshot.between(from, to).filter(|it| !it.is_placeholder()).cloned().collect())
     }
 
-    /// One object. `resource_version` unset: the newest, linearizable; `0`: as it is cached; else
-    /// not older than that.
+    /// Gets one object. An unset `resource_version` requests a linearizable read, `0` accepts the
+    /// cached state, and any other value requests a state at least that new.
     pub async fn get(
         &self,
         namespace: Option<&str>,
@@ -179,40 +182,41 @@ impl Cache {
         }
     }
 
-    /// A list.
+    /// Lists the objects that match `query`.
     pub async fn list(&self, query: ListQuery) -> Result<ListPage, CacheError> {
         list::list(&self.shared, &query).await
     }
 
-    /// A watch.
+    /// Opens a watch.
     ///
-    /// *Errors*: a `resourceVersion` that is not a number; a cache that is not filled in time. All
-    /// else, such as an expired revision, is an event of the watch.
+    /// *Errors*: the `resourceVersion` is not a number, or the cache is not filled in time. Any
+    /// other failure, such as an expired revision, is delivered as a watch event.
     pub async fn watch(&self, query: WatchQuery) -> Result<Watcher, CacheError> {
         watcher::open(&self.shared, query).await
     }
 
-    /// Waits until the cache has passed a revision: verbs wait for their own writes, so that a list
-    /// on this server that follows shows them without another round.
+    /// Waits until the cache has reached `revision`. Write handlers wait for their own writes, so
+    /// that a later list on this server includes them without another round trip.
     ///
     /// *Errors*: [`CacheError::TooLargeResourceVersion`] after three seconds.
     pub async fn wait_passed(&self, revision: Revision) -> Result<(), CacheError> {
         self.shared.wait_passed(revision).await
     }
 
-    /// The revision the cache has passed.
+    /// Returns the revision up to which the cache has applied all changes.
     #[must_use]
     pub fn passed(&self) -> Revision {
         self.shared.passed()
     }
 
-    /// How many objects are cached.
+    /// Returns the number of cached objects.
     #[must_use]
     pub fn count(&self) -> usize {
         self.shared.look(|state| state.snapshot.len())
     }
 
-    /// About how many bytes so many objects of a namespace have; of all, if it is empty.
+    /// Estimates the total size of up to `count_max` objects in a namespace, or in all namespaces
+    /// if `namespace` is empty.
     pub(crate) fn estimate_bytes(&self, namespace: &str, count_max: usize) -> usize {
         const SAMPLE: usize = 16;
         let prefix = if namespace.is_empty() { String::new() } else { format!("{namespace}/") };
@@ -224,7 +228,7 @@ impl Cache {
         bytes / sampled * count
     }
 
-    /// Returns the size of the largest cached object, in one namespace or in all.
+    /// Returns the size of the largest cached object, in one namespace or in all namespaces.
     pub(crate) fn largest_bytes(&self, namespace: Option<&str>) -> usize {
         let prefix = namespace.map(|namespace| format!("{namespace}/")).unwrap_or_default();
         let snapshot = self.shared.look(|state| state.snapshot.clone());
@@ -232,21 +236,21 @@ impl Cache {
         snapshot.between(from, to).map(|it| it.body().len()).max().unwrap_or(0)
     }
 
-    /// Whether the cache has been filled.
+    /// Returns whether the cache has been filled.
     #[must_use]
     pub fn is_ready(&self) -> bool {
         self.shared.look(|state| state.ready)
     }
 
-    /// Waits until it is.
+    /// Waits until the cache has been filled.
     ///
     /// *Errors*: [`CacheError::NotReady`] after three seconds.
     pub async fn ready(&self) -> Result<(), CacheError> {
         self.shared.wait_ready().await
     }
 
-    /// Records that history up to a revision is compacted: pages at older revisions fail with 410,
-    /// as they would without a cache.
+    /// Records that the history has been compacted up to `revision`. Pages at older revisions then
+    /// fail with 410, as they would without a cache.
     pub fn compacted(&self, revision: Revision) {
         self.shared.compacted(revision);
     }

@@ -1,13 +1,13 @@
-//! A cached object: its JSON, once, with the revision in it, and the few facts that selectors and
-//! the registry ask for.
+//! A cached object: a single copy of its JSON with the revision filled in, plus the few fields that
+//! selectors and the registry need.
 //!
-//! The bytes are laid out as the real server writes an object: kind, version, then the rest. The
-//! rest (the *body*) is what lists, gets and watch lines of every version share.
+//! The JSON has the same layout as in kube-apiserver: kind, version, then the rest. The rest (the
+//! *body*) is shared by the lists, gets and watch events of every version.
 //!
-//! Invariants: an object never changes; its body holds `metadata.resourceVersion` with the
-//! object's revision, and neither `kind` nor `apiVersion`.
+//! Invariants: an object is immutable. Its body contains `metadata.resourceVersion` with the
+//! object's revision, and contains neither `kind` nor `apiVersion`.
 //!
-//! Must not know: how a kind looks; what a selectable field means.
+//! Must not know: the structure of any kind; the meaning of a selectable field.
 
 use std::borrow::Cow;
 use std::collections::BTreeMap;
@@ -22,12 +22,14 @@ use serde_json::json;
 use super::scan::{JsonMember, members};
 use crate::storage::{Revision, StoredValue};
 
-/// Reads the selectable fields of an object, apart from `metadata.name` and `metadata.namespace`.
+/// A function that extracts the selectable fields of an object, other than `metadata.name` and
+/// `metadata.namespace`.
 pub type Extract = fn(&serde_json::Value) -> Vec<(&'static str, String)>;
 
 /// Decodes, converts and defaults the stored values of a resource.
 pub trait StoredReader: fmt::Debug + Send + Sync {
-    /// *Errors*: why the value is not an object of the resource.
+    /// Decodes a stored value. *Errors*: the reason why the value is not an object of this
+    /// resource.
     fn read(&self, stored: &[u8]) -> Result<ReadObject, InvalidObject>;
 }
 
@@ -52,37 +54,39 @@ pub enum InvalidObject {
     Schema(Box<dyn std::error::Error + Send + Sync>),
 }
 
-/// A stored object as it is served.
+/// A stored object in the form in which it is served.
 #[derive(Debug)]
 pub struct ReadObject {
-    /// Its JSON.
+    /// The JSON of the object.
     pub json: Bytes,
-    /// Whether it is stored in an old version or without a default, so that an update without a
-    /// change still writes it.
+    /// Whether the object is stored in an old version or lacks a default. If so, even an update
+    /// without changes rewrites the object.
     pub is_outdated: bool,
-    /// The selectable fields.
+    /// The object's selectable fields.
     pub fields: SelectableFields,
 }
 
-/// The fields of an object by which it can be selected, apart from `metadata.name` and
+/// The fields of an object that field selectors can match, other than `metadata.name` and
 /// `metadata.namespace`.
 pub type SelectableFields = Vec<(Cow<'static, str>, String)>;
 
-/// How the objects of one resource are read.
+/// A description of how the objects of one resource are keyed and decoded.
 #[derive(Debug, Clone)]
 pub struct ObjectShape {
-    /// The prefix of all keys: `/pods/`; ends with `/`.
+    /// The prefix of all keys, such as `/pods/`. The prefix ends with `/`.
     pub prefix: String,
-    /// Whether keys are `namespace/name`, or the name alone.
+    /// Whether keys have the form `namespace/name` rather than just the name.
     pub namespaced: bool,
-    /// Reads the selectable fields; `None` if there are no others than name and namespace.
+    /// The function that extracts selectable fields. `None` if only the name and namespace are
+    /// selectable.
     pub fields: Option<Extract>,
-    /// Reads values and their fields, in place of `fields`; `None` takes the JSON as it is.
+    /// A custom decoder for values and their selectable fields, which takes precedence over
+    /// `fields`. `None` uses the stored JSON unchanged.
     pub reader: Option<Arc<dyn StoredReader>>,
 }
 
 impl ObjectShape {
-    /// The key of an object.
+    /// Returns the storage key of an object.
     #[must_use]
     pub fn key(&self, namespace: Option<&str>, name: &str) -> String {
         match namespace {
@@ -91,58 +95,60 @@ impl ObjectShape {
         }
     }
 
-    /// Returns `namespace/name` or the name; `None` if no object of the resource has such a key.
+    /// Strips the resource's prefix from a key, leaving `namespace/name` or the name. Returns
+    /// `None` if the key cannot belong to an object of this resource.
     pub(super) fn place_of<'key>(&self, key: &'key str) -> Option<&'key str> {
         let place = key.strip_prefix(&self.prefix)?;
         (!place.is_empty() && place.contains('/') == self.namespaced).then_some(place)
     }
 }
 
-/// A stored value that cannot be read.
+/// The error for a stored value that cannot be read.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("the value of {key:?} cannot be read: {reason}")]
 pub struct ObjectError {
-    /// Its key.
+    /// The key of the value.
     pub key: String,
-    /// The revision that wrote it.
+    /// The revision at which the value was written.
     pub revision: Revision,
-    /// Why.
+    /// The reason why the value cannot be read.
     pub reason: String,
-    /// Whether it cannot be decrypted, which another key may change.
+    /// Whether the failure is in decryption, in which case another encryption key may make the
+    /// value readable.
     pub is_encrypted: bool,
 }
 
-/// Why an object stands in for its stored value.
+/// The reason why a cached object is only a stand-in for an unreadable stored value.
 #[derive(Clone)]
 struct StandIn {
     error: ObjectError,
-    /// Whether it has nothing but its name, because no earlier state is known.
+    /// Whether the stand-in has only a name, because no earlier state of the object is known.
     is_placeholder: bool,
 }
 
-/// An object as it is cached and sent.
+/// An API object in the form in which it is cached and sent to clients.
 pub struct Object {
-    /// The key behind the resource's prefix: `namespace/name`, or the name.
+    /// The key relative to the resource's prefix: `namespace/name`, or the name.
     place: Box<str>,
-    /// Where the name begins in it.
+    /// The offset of the name within the relative key.
     name_at: usize,
-    /// The kind's and the version's JSON strings, as they were stored.
+    /// The `kind` and `apiVersion` values as stored, including their JSON quotes.
     kind: Box<str>,
     api_version: Box<str>,
     revision: Revision,
     body: Bytes,
-    /// Where the revision's digits stand in the body.
+    /// The byte range of the revision's digits within the body.
     revision_at: Range<usize>,
     uid: Box<str>,
     labels: BTreeMap<String, String>,
     fields: SelectableFields,
     is_outdated: bool,
     stand_in: Option<Box<StandIn>>,
-    /// One slot for each [`EncodedPart`]; boxed, because most objects never need them.
+    /// One slot for each [`EncodedPart`]. The slots are boxed because most objects never need them.
     encoded: OnceLock<Box<[EncodedSlot; 2]>>,
 }
 
-/// What of an object is kept in a second encoding.
+/// The part of an object that is also cached in a second encoding.
 #[derive(Debug, Clone, Copy)]
 pub(crate) enum EncodedPart {
     Whole,
@@ -160,9 +166,9 @@ struct Metadata {
 }
 
 impl Object {
-    /// Reads a stored value.
+    /// Decodes a stored value.
     ///
-    /// *Errors*: it cannot be decoded, or its key is not one of this resource.
+    /// *Errors*: the value cannot be decoded, or its key does not belong to this resource.
     pub fn read(shape: &ObjectShape, stored: &StoredValue) -> Result<Arc<Object>, ObjectError> {
         let (key, revision) = (&stored.key, stored.revision);
         let fail =
@@ -177,9 +183,10 @@ impl Object {
         object.map(Arc::new).map_err(|error| fail(error.to_string(), false))
     }
 
-    /// Makes what the cache keeps for an unreadable value: its last state, or a placeholder.
+    /// Builds the stand-in that the cache keeps for an unreadable value: the object's last readable
+    /// state, or a placeholder.
     ///
-    /// *Errors*: the given one, if the key cannot belong to an object.
+    /// *Errors*: `error` itself, if the key cannot belong to an object.
     pub(super) fn stand_in(
         shape: &ObjectShape,
         error: ObjectError,
@@ -248,7 +255,8 @@ impl Object {
         })
     }
 
-    /// The same object with another revision: what a watcher sees of one that went away.
+    /// Returns a copy of the object with a different revision. Watchers receive such a copy when an
+    /// object is deleted or stops matching their selector.
     #[must_use]
     pub(super) fn at_revision(&self, revision: Revision) -> Object {
         // Invariant: the body holds the object's revision.
@@ -278,58 +286,61 @@ impl Object {
         }
     }
 
-    /// The namespace, if the resource has namespaces.
+    /// Returns the namespace, if the resource is namespaced.
     #[must_use]
     pub fn namespace(&self) -> Option<&str> {
         self.name_at.checked_sub(1).map(|end| &self.place[..end])
     }
 
-    /// The name.
+    /// Returns the object's name.
     #[must_use]
     pub fn name(&self) -> &str {
         &self.place[self.name_at..]
     }
 
-    /// `namespace/name`, or the name: what objects are ordered by.
+    /// Returns `namespace/name`, or just the name. Objects are sorted by this key.
     #[must_use]
     pub fn place(&self) -> &str {
         &self.place
     }
 
-    /// `metadata.uid`.
+    /// Returns `metadata.uid`.
     #[must_use]
     pub fn uid(&self) -> &str {
         &self.uid
     }
 
-    /// The revision of the last write, or of the deletion: `metadata.resourceVersion`.
+    /// Returns the revision of the last write or of the deletion, which is the object's
+    /// `metadata.resourceVersion`.
     #[must_use]
     pub fn revision(&self) -> Revision {
         self.revision
     }
 
-    /// See [`ReadObject::is_outdated`].
+    /// Returns whether the object is stored in an old version or lacks a default. See
+    /// [`ReadObject::is_outdated`].
     pub(crate) fn is_outdated(&self) -> bool {
         self.is_outdated
     }
 
-    /// Returns why the stored value cannot be read, if this object only stands in for it.
+    /// Returns the read error if this object is a stand-in for an unreadable stored value.
     pub(crate) fn read_error(&self) -> Option<&ObjectError> {
         self.stand_in.as_ref().map(|it| &it.error)
     }
 
-    /// Whether it stands in for an unreadable value with nothing but its name.
+    /// Returns whether this object is a stand-in that has only a name.
     pub(crate) fn is_placeholder(&self) -> bool {
         self.stand_in.as_ref().is_some_and(|it| it.is_placeholder)
     }
 
-    /// `metadata.labels`.
+    /// Returns `metadata.labels`.
     #[must_use]
     pub fn labels(&self) -> &BTreeMap<String, String> {
         &self.labels
     }
 
-    /// A selectable field: `metadata.name`, `metadata.namespace`, or one the resource's row knows.
+    /// Returns the value of a selectable field: `metadata.name`, `metadata.namespace`, or a field
+    /// that the resource defines.
     #[must_use]
     pub fn field(&self, name: &str) -> Option<&str> {
         match name {
@@ -339,26 +350,27 @@ impl Object {
         }
     }
 
-    /// The JSON of the object behind `"kind":…,"apiVersion":…,`: all other members and the closing
-    /// brace.
+    /// Returns the JSON that follows `"kind":…,"apiVersion":…,`, which is all other fields and the
+    /// closing brace.
     #[must_use]
     pub fn body(&self) -> &Bytes {
         &self.body
     }
 
-    /// The JSON of the object in the version that is stored, with its revision.
+    /// Returns the object's JSON in the stored version, including the revision.
     #[must_use]
     pub fn json(&self) -> Bytes {
         self.joined(&self.kind, &self.api_version)
     }
 
-    /// The JSON of the object as another kind or version that has the same form.
+    /// Returns the object's JSON under another kind or version that has the same schema.
     #[must_use]
     pub fn json_as(&self, kind: &str, api_version: &str) -> Bytes {
         self.joined(&format!("{kind:?}"), &format!("{api_version:?}"))
     }
 
-    /// Where the first reader that needs a part in protobuf leaves it for all others.
+    /// Returns the slot that caches the protobuf encoding of `part`. The first reader that needs
+    /// the encoding fills the slot.
     pub(crate) fn encoded(&self, part: EncodedPart) -> &EncodedSlot {
         &self.encoded.get_or_init(Box::default)[part as usize]
     }
@@ -379,7 +391,7 @@ impl Object {
         out.put_slice(&self.body);
     }
 
-    /// Appends the stored form's JSON.
+    /// Appends the object's JSON in the stored version to `out`.
     pub(super) fn put_stored_json(&self, out: &mut BytesMut) {
         self.put_json(out, &self.kind, &self.api_version);
     }
@@ -391,7 +403,8 @@ impl fmt::Debug for Object {
     }
 }
 
-/// The members besides kind and version, with the revision put into the metadata.
+/// Builds an object's body: all fields except `kind` and `apiVersion`, with the revision inserted
+/// into the metadata.
 fn body(
     json: &[u8],
     top: &[JsonMember<'_>],

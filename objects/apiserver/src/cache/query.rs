@@ -1,6 +1,6 @@
 //! Cache queries and their results.
 //!
-//! Must not know: HTTP; how selectors are written.
+//! Must not know: HTTP; selector syntax.
 
 use std::fmt;
 use std::sync::Arc;
@@ -9,29 +9,29 @@ use std::time::Duration;
 use super::{CacheError, Object};
 use crate::storage::Revision;
 
-/// Which objects are meant, besides the namespace and the name.
+/// A filter on objects, applied in addition to the namespace and the name.
 #[derive(Clone, Default)]
 pub enum Selection {
-    /// All.
+    /// Selects all objects.
     #[default]
     All,
-    /// Those for which this says so: label and field selectors.
+    /// Selects the objects that satisfy a predicate, which implements label and field selectors.
     By(Arc<dyn Fn(&Object) -> bool + Send + Sync>),
 }
 
 impl Selection {
-    /// A selection by a function.
+    /// Creates a selection from a predicate.
     pub fn by(matches: impl Fn(&Object) -> bool + Send + Sync + 'static) -> Self {
         Selection::By(Arc::new(matches))
     }
 
-    /// Whether nothing is left out.
+    /// Returns whether the selection has no filter.
     #[must_use]
     pub fn is_all(&self) -> bool {
         matches!(self, Selection::All)
     }
 
-    /// Whether the object is meant.
+    /// Returns whether the object is selected.
     #[must_use]
     pub fn matches(&self, object: &Object) -> bool {
         match self {
@@ -47,7 +47,7 @@ impl fmt::Debug for Selection {
     }
 }
 
-/// How a list's `resourceVersion` is meant.
+/// The way in which a list's `resourceVersion` is interpreted.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Match {
     /// `resourceVersionMatch=Exact`.
@@ -56,62 +56,63 @@ pub enum Match {
     NotOlderThan,
 }
 
-/// A list. Invalid combinations are the caller's to refuse, except those that need the token read.
+/// The parameters of a list. The caller must reject invalid combinations, except those that require
+/// decoding the continue token.
 #[derive(Debug, Clone, Default)]
 pub struct ListQuery {
-    /// One namespace, or all.
+    /// The namespace to list, or `None` for all namespaces.
     pub namespace: Option<String>,
-    /// One name: `metadata.name` in the path or as a field selector.
+    /// The only object name to match, taken from the path or from a `metadata.name` field selector.
     pub name: Option<String>,
-    /// `resourceVersion`; `None` if unset or empty.
+    /// The `resourceVersion` parameter. `None` if unset or empty.
     pub resource_version: Option<String>,
-    /// `resourceVersionMatch`.
+    /// The `resourceVersionMatch` parameter.
     pub resource_version_match: Option<Match>,
-    /// `limit`; 0 for no limit.
+    /// The `limit` parameter. 0 means no limit.
     pub limit: usize,
-    /// `continue`; `None` if unset or empty.
+    /// The `continue` parameter. `None` if unset or empty.
     pub continue_token: Option<String>,
-    /// Whether placeholders of unreadable objects are included.
+    /// Whether placeholders for unreadable objects are included.
     pub with_placeholders: bool,
-    /// Which objects.
+    /// The label and field filter.
     pub selection: Selection,
 }
 
-/// The answer to a list.
+/// One page of a list result.
 #[derive(Debug, Clone)]
 pub struct ListPage {
-    /// The objects, in the order of namespace and name.
+    /// The objects, sorted by namespace and name.
     pub items: Vec<Arc<Object>>,
     /// The revision of the whole list.
     pub revision: Revision,
-    /// Where the rest begins, if the limit left some out.
+    /// The token for the next page, if the limit cut the list short.
     pub continue_token: Option<String>,
-    /// How many are left; only known without a selector.
+    /// The number of objects after this page. Known only for a list without a selector.
     pub remaining: Option<usize>,
 }
 
-/// A watch. Invalid combinations are the caller's to refuse.
+/// The parameters of a watch. The caller must reject invalid combinations.
 #[derive(Debug, Clone, Default)]
 pub struct WatchQuery {
-    /// One namespace, or all.
+    /// The namespace to watch, or `None` for all namespaces.
     pub namespace: Option<String>,
-    /// One name.
+    /// The only object name to watch, if any.
     pub name: Option<String>,
-    /// `resourceVersion`; `None` if unset or empty.
+    /// The `resourceVersion` parameter. `None` if unset or empty.
     pub resource_version: Option<String>,
-    /// `sendInitialEvents`.
+    /// The `sendInitialEvents` parameter.
     pub send_initial_events: Option<bool>,
-    /// `allowWatchBookmarks`.
+    /// The `allowWatchBookmarks` parameter.
     pub bookmarks: bool,
-    /// Whether placeholders of unreadable objects are included.
+    /// Whether placeholders for unreadable objects are included.
     pub with_placeholders: bool,
-    /// When the watch ends by itself: `timeoutSeconds`, or the server's choice.
+    /// The time after which the watch ends: `timeoutSeconds`, or a value chosen by the server.
     pub timeout: Option<Duration>,
-    /// Which objects.
+    /// The label and field filter.
     pub selection: Selection,
 }
 
-/// Reads a `resourceVersion`; unset and `0` are [`Revision::NONE`].
+/// Parses a `resourceVersion`. An unset value and `0` both map to [`Revision::NONE`].
 pub(super) fn parse_resource_version(text: Option<&str>) -> Result<Revision, CacheError> {
     match text {
         None | Some("" | "0") => Ok(Revision::NONE),
@@ -122,12 +123,13 @@ pub(super) fn parse_resource_version(text: Option<&str>) -> Result<Revision, Cac
     }
 }
 
-/// Compat: the text is that of Go's number parser inside a field error.
+/// Returns the message for an invalid `resourceVersion`. Compat: the message is Go's number parsing
+/// error, wrapped in a field error.
 pub(super) fn invalid_resource_version(text: &str) -> String {
     format!("resourceVersion: Invalid value: {text:?}: {}", parsed_as_uint(text))
 }
 
-/// Go's error text for a string that is not an unsigned 64-bit number.
+/// Returns Go's error message for a string that is not an unsigned 64-bit integer.
 pub(crate) fn parsed_as_uint(text: &str) -> String {
     let digits = !text.is_empty() && text.bytes().all(|byte| byte.is_ascii_digit());
     let why = if digits { "value out of range" } else { "invalid syntax" };

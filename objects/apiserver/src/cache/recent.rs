@@ -1,9 +1,9 @@
-//! The recent changes of a resource, which all its watchers read.
+//! The ring buffer of a resource's recent changes, which all watchers of the resource read.
 //!
-//! Invariants: changes are in the order of their revisions; every change after `floor` is here;
-//! every change has a number one higher than the one before it.
+//! Invariants: changes are ordered by revision, the ring contains every change after `floor`, and
+//! changes have consecutive sequence numbers.
 //!
-//! Must not know: who watches.
+//! Must not know: the watchers.
 
 use std::collections::VecDeque;
 use std::sync::{Arc, OnceLock};
@@ -34,7 +34,7 @@ impl EventKind {
         }
     }
 
-    /// The line of the watch stream, with this JSON as the object.
+    /// Builds a line of the watch stream. `put` writes the JSON of the object.
     pub(super) fn line(self, put: impl FnOnce(&mut BytesMut), bytes: usize) -> Bytes {
         let mut out = BytesMut::with_capacity(self.head().len() + bytes + 2);
         out.put_slice(self.head());
@@ -44,18 +44,19 @@ impl EventKind {
     }
 }
 
-/// One change of one object.
+/// One change to one object.
 #[derive(Debug)]
 pub(super) struct Event {
     pub(super) kind: EventKind,
-    /// The object after the change; of a deletion the last state, at the deletion's revision.
+    /// The object after the change. For a deletion, this is the object's last state with the
+    /// revision of the deletion.
     pub(super) object: Arc<Object>,
     /// The object before the change.
     pub(super) previous: Option<Arc<Object>>,
-    /// The previous object at this change's revision: sent to watchers whose selection the
-    /// object left.
+    /// The previous object with this change's revision. It is sent to watchers whose selector the
+    /// object no longer matches.
     left: OnceLock<Arc<Object>>,
-    /// The lines as each kind, made when first asked for.
+    /// The serialized line for each event type, built on first use.
     lines: [OnceLock<Bytes>; 3],
 }
 
@@ -74,7 +75,7 @@ impl Event {
         Arc::new(Event { kind, object, previous, left: OnceLock::new(), lines: Default::default() })
     }
 
-    /// The object that a watcher is shown with this kind.
+    /// Returns the object to send to a watcher that sees this change as an event of type `kind`.
     pub(super) fn shown(&self, kind: EventKind) -> Arc<Object> {
         if kind != EventKind::Deleted || self.kind == EventKind::Deleted {
             return Arc::clone(&self.object);
@@ -84,7 +85,8 @@ impl Event {
         Arc::clone(self.left.get_or_init(|| Arc::new(previous.at_revision(revision))))
     }
 
-    /// The line with the stored form, shared by all watchers that get this type of event.
+    /// Returns the serialized event in the stored version. All watchers that see this event type
+    /// share the line.
     pub(super) fn line(&self, kind: EventKind) -> Bytes {
         let line = &self.lines[kind as usize];
         line.get_or_init(|| {
@@ -95,40 +97,41 @@ impl Event {
     }
 
     fn bytes(&self) -> usize {
-        // The line that most watchers get is as long again.
+        // Count the body twice, because the serialized line that most watchers get is about the
+        // same size.
         2 * self.object.body().len()
     }
 }
 
-/// The ring of recent changes.
+/// The ring buffer of recent changes.
 #[derive(Debug)]
 pub(super) struct Recent {
-    /// Each with the time when it came.
+    /// The changes, each with its arrival time.
     events: VecDeque<(Instant, Arc<Event>)>,
-    /// The number of the first one.
+    /// The sequence number of the oldest change in the ring.
     first: u64,
     bytes: usize,
     floor: Revision,
 }
 
 impl Recent {
-    /// An empty ring: changes after `floor` will come. `first` goes on from an earlier ring's
-    /// [`Recent::end`], so that numbers are never used twice.
+    /// Creates an empty ring for the changes after `floor`. `first` continues from the previous
+    /// ring's [`Recent::end`], so sequence numbers are never reused.
     pub(super) fn new(floor: Revision, first: u64) -> Self {
         Recent { events: VecDeque::new(), first, bytes: 0, floor }
     }
 
-    /// The number that the next change will have.
+    /// Returns the sequence number that the next change will get.
     pub(super) fn end(&self) -> u64 {
         self.first + self.events.len() as u64
     }
 
-    /// Everything after this revision is here.
+    /// Returns the revision after which the ring contains every change.
     pub(super) fn floor(&self) -> Revision {
         self.floor
     }
 
-    /// Adds a change that came now, and forgets what is too old or too much.
+    /// Appends a change, and evicts the oldest changes that exceed the age, count and size limits.
     pub(super) fn push(&mut self, event: Arc<Event>, now: Instant) {
         // Invariant: changes are in the order of their revisions. That is a promise of the store,
         // which may be another process, so only debug builds check it.
@@ -159,7 +162,8 @@ impl Recent {
         count > count_max || (self.bytes > bytes_max && count > RECENT_MIN)
     }
 
-    /// The number of the first change after a revision; `None` if some are no longer here.
+    /// Returns the sequence number of the first change after `revision`, or `None` if some of those
+    /// changes have been evicted.
     pub(super) fn after(&self, revision: Revision) -> Option<u64> {
         if revision < self.floor {
             return None;
@@ -168,7 +172,8 @@ impl Recent {
         Some(self.first + index as u64)
     }
 
-    /// Some changes from a number on; `None` if that one is no longer here.
+    /// Returns up to `count` changes starting at sequence number `from`, or `None` if that change
+    /// has been evicted.
     pub(super) fn take(&self, from: u64, count: usize) -> Option<Vec<Arc<Event>>> {
         let skip = usize::try_from(from.checked_sub(self.first)?).ok()?;
         Some(

@@ -1,4 +1,4 @@
-//! Caches over a store that is restored from a snapshot.
+//! Tests of caches whose store is restored from a snapshot.
 
 use std::sync::Arc;
 
@@ -17,7 +17,8 @@ async fn assert_expires(watcher: &mut Watcher) {
     assert!(event.starts_with("ERROR too old resource version"), "{event}");
 }
 
-/// Stops the store and restores it. No watch can be opened until the test allows that.
+/// Stops the store and restores it from a snapshot. New watches fail until the test allows them
+/// again.
 fn restore(storage: &Breakable, snapshot: &MemoryStorage) {
     storage.refuse(true);
     storage.cut();
@@ -57,7 +58,7 @@ async fn a_store_at_an_older_revision_reloads_every_cache() {
 
 #[tokio::test]
 async fn a_restore_is_noticed_after_the_store_has_passed_the_cached_revision() {
-    // The new history writes another key, or the same key at the same revision.
+    // The new history writes either a different key, or the same key at the same revision.
     for (place, wanted) in [("a/z", None), ("a/y", Some("new".to_owned()))] {
         let storage = Breakable::new();
         let (cache, snapshot) = (storage.cache().await, snapshot_of(&storage));

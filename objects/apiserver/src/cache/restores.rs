@@ -1,8 +1,9 @@
-//! Notices that the store was restored from a snapshot, so that its revisions are used again.
+//! Detects that the store was restored from a snapshot, after which revisions are reused.
 //!
-//! A restore breaks every watch. Before a cache trusts a new watch, it compares its keys with the
-//! store's at the revision that it has passed. The read is linearizable, so a member that lags
-//! catches up first; and it also finds a restored store that has passed that revision again.
+//! A restore breaks every watch. Before a cache trusts a new watch, the cache compares its keys
+//! with the store's keys at the cache's revision. That read is linearizable, so a lagging member
+//! catches up first. The comparison also detects a restored store that has already passed that
+//! revision again.
 
 use std::sync::Arc;
 
@@ -12,7 +13,7 @@ use super::Object;
 use super::state::SharedCache;
 use crate::storage::{PageRequest, Revision, StorageError};
 
-/// Counts the restores that the caches of one store have noticed. Clones share the count.
+/// A counter of the restores that the caches of one store have detected. Clones share the counter.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct Restores(watch::Sender<u64>);
 
@@ -23,7 +24,8 @@ impl Restores {
 }
 
 impl SharedCache {
-    /// Makes all caches reload, unless that happened since this one was filled at `restores_seen`.
+    /// Makes all caches reload, unless a restore was already announced after this cache was filled
+    /// at `restores_seen`.
     pub(super) fn announce_restore(&self, restores_seen: u64) {
         let is_news = self.restores.0.send_if_modified(|count| {
             let is_news = *count == restores_seen;
@@ -38,7 +40,7 @@ impl SharedCache {
         }
     }
 
-    /// Whether the store's history still leads to what the cache holds.
+    /// Returns whether the store's state at the cache's revision still matches the cache.
     pub(super) async fn matches_store(&self) -> Result<bool, StorageError> {
         let (snapshot, passed) = self.look(|state| (state.snapshot.clone(), state.passed));
         let stored = match self.storage.key_revisions(&self.shape.prefix, passed).await {
@@ -50,7 +52,8 @@ impl SharedCache {
         if !stored.eq(snapshot.between(from, to).map(|it| (it.place(), it.revision()))) {
             return Ok(false);
         }
-        // Both histories may have written the same keys at the same revisions.
+        // Compare a value too, because both histories may have written the same keys at the same
+        // revisions.
         let readable = snapshot.between(from, to).filter(|it| it.read_error().is_none());
         match readable.max_by_key(|it| it.revision()) {
             Some(newest) => self.has_value(newest, passed).await,
@@ -63,7 +66,7 @@ impl SharedCache {
         let key = format!("{prefix}{}", cached.place());
         let page = PageRequest { prefix, start: Some(&key), limit: 1, revision: at };
         let stored = self.storage.page(page).await?.items;
-        // A value that has become undecryptable says nothing about the history.
+        // A value that has become undecryptable is no evidence of a restore.
         let read = stored.first().and_then(|stored| Object::read(&self.shape, stored).ok());
         Ok(read.is_none_or(|read| read.body() == cached.body()))
     }

@@ -1,24 +1,25 @@
-//! Finds the few places in an object's JSON that the cache has to know, without reading the rest.
+//! Locates the few fields that the cache needs in an object's JSON, without parsing the rest.
 //!
-//! Invariant: a place is answered only for text whose brackets and strings are closed; whether the
-//! rest is JSON is not checked, since it was written by an API server.
+//! Invariant: a position is returned only if all brackets and strings are closed. The rest of the
+//! JSON is not validated, because an API server wrote it.
 //!
-//! Must not know: what any member means.
+//! Must not know: the meaning of any field.
 
 use std::ops::Range;
 
-/// A member of an object: where it and its value stand.
+/// The position of one member of a JSON object.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct JsonMember<'a> {
-    /// The name, as written between the quotes.
+    /// The member's name, as written between the quotes.
     pub(super) name: &'a [u8],
-    /// From the name's quote to the end of the value.
+    /// The byte range from the opening quote of the name to the end of the value.
     pub(super) whole: Range<usize>,
-    /// The value.
+    /// The byte range of the value.
     pub(super) value: Range<usize>,
 }
 
-/// The members of the object that begins at `at`; `None` if it is incomplete.
+/// Returns the members of the JSON object that starts at `at`, or `None` if the object is
+/// incomplete.
 pub(super) fn members(json: &[u8], at: usize) -> Option<Vec<JsonMember<'_>>> {
     let mut found = Vec::new();
     let mut at = skip_space(json, expect(json, skip_space(json, at), b'{')?);
@@ -50,7 +51,7 @@ fn skip_space(json: &[u8], at: usize) -> usize {
     at + rest.iter().take_while(|byte| byte.is_ascii_whitespace()).count()
 }
 
-/// The end of the string whose opening quote is at `at`.
+/// Returns the offset just past the string whose opening quote is at `at`.
 fn skip_string(json: &[u8], at: usize) -> Option<usize> {
     let mut at = expect(json, at, b'"')?;
     loop {
@@ -62,7 +63,7 @@ fn skip_string(json: &[u8], at: usize) -> Option<usize> {
     }
 }
 
-/// The end of the value that begins at `at`.
+/// Returns the offset just past the value that starts at `at`.
 fn skip_value(json: &[u8], at: usize) -> Option<usize> {
     match json.get(at)? {
         b'"' => skip_string(json, at),

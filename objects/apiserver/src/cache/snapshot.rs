@@ -1,10 +1,11 @@
-//! The objects of a resource at one moment, in order.
+//! A sorted, copy-on-write snapshot of the objects of a resource.
 //!
-//! A list of chunks of pointers, both shared by all snapshots that did not change them: taking a
-//! snapshot copies a pointer, an update copies one chunk and the list of chunks.
+//! A snapshot is a list of chunks of pointers. Snapshots share the list and the chunks until they
+//! change them, so taking a snapshot copies one pointer, and an update copies one chunk and the
+//! list of chunks.
 //!
-//! Invariants: objects are in the byte order of their places, which is the order of the store's
-//! keys; no chunk is empty; no chunk has more than [`CHUNK_MAX`] objects.
+//! Invariants: objects are sorted bytewise by relative key, which matches the key order of the
+//! store. No chunk is empty, and no chunk has more than [`CHUNK_MAX`] objects.
 //!
 //! Must not know: revisions, watchers.
 
@@ -15,14 +16,14 @@ use super::limits::CHUNK_MAX;
 
 type Chunk = Vec<Arc<Object>>;
 
-/// All objects at one moment. Cloning is free.
+/// All objects of a resource at one point in time. Cloning is cheap.
 #[derive(Debug, Clone, Default)]
 pub(super) struct CacheSnapshot {
     chunks: Arc<Vec<Arc<Chunk>>>,
     count: usize,
 }
 
-/// A place between two objects.
+/// A position between two objects of a snapshot.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct SnapshotPosition {
     chunk: usize,
@@ -30,28 +31,28 @@ pub(super) struct SnapshotPosition {
 }
 
 impl CacheSnapshot {
-    /// From objects in order.
+    /// Builds a snapshot from objects that are already sorted.
     pub(super) fn of_sorted(objects: Vec<Arc<Object>>) -> Self {
         debug_assert!(objects.is_sorted_by(|a, b| a.place() < b.place()));
         let count = objects.len();
-        // Half full: room for what comes.
+        // Fill chunks only halfway, to leave space for later inserts.
         let chunks = objects.chunks(CHUNK_MAX / 2).map(|chunk| Arc::new(chunk.to_vec())).collect();
         CacheSnapshot { chunks: Arc::new(chunks), count }
     }
 
-    /// How many there are.
+    /// Returns the number of objects.
     pub(super) fn len(&self) -> usize {
         self.count
     }
 
-    /// The object at a place.
+    /// Returns the object with the given relative key.
     pub(super) fn get(&self, place: &str) -> Option<&Arc<Object>> {
         let chunk = self.chunks.get(self.chunk_of(place)?)?;
         let index = chunk.binary_search_by(|object| object.place().cmp(place)).ok()?;
         chunk.get(index)
     }
 
-    /// Puts an object at its place, and answers the one that was there.
+    /// Inserts an object, and returns the object that it replaces, if any.
     pub(super) fn insert(&mut self, object: Arc<Object>) -> Option<Arc<Object>> {
         let chunks = Arc::make_mut(&mut self.chunks);
         let Some(at) = chunk_of(chunks, object.place()) else {
@@ -80,7 +81,7 @@ impl CacheSnapshot {
         }
     }
 
-    /// Takes away and answers the object at a place.
+    /// Removes and returns the object with the given relative key.
     pub(super) fn remove(&mut self, place: &str) -> Option<Arc<Object>> {
         self.get(place)?;
         let chunks = Arc::make_mut(&mut self.chunks);
@@ -100,7 +101,7 @@ impl CacheSnapshot {
         chunk_of(&self.chunks, place)
     }
 
-    /// Where the first object at or behind a place stands.
+    /// Returns the position of the first object whose relative key is not less than the given key.
     pub(super) fn seek(&self, place: &str) -> SnapshotPosition {
         let Some(chunk) = self.chunk_of(place) else {
             return SnapshotPosition { chunk: 0, index: 0 };
@@ -109,12 +110,12 @@ impl CacheSnapshot {
         self.normal(SnapshotPosition { chunk, index })
     }
 
-    /// Behind the last object.
+    /// Returns the position after the last object.
     pub(super) fn end(&self) -> SnapshotPosition {
         SnapshotPosition { chunk: self.chunks.len(), index: 0 }
     }
 
-    /// The first and the end position of all places with a prefix.
+    /// Returns the start and end positions of the objects whose relative keys start with `prefix`.
     pub(super) fn range(&self, prefix: &str) -> (SnapshotPosition, SnapshotPosition) {
         if prefix.is_empty() {
             return (SnapshotPosition { chunk: 0, index: 0 }, self.end());
@@ -122,7 +123,7 @@ impl CacheSnapshot {
         (self.seek(prefix), self.seek(&behind(prefix)))
     }
 
-    /// The object at a position, and the position behind it.
+    /// Returns the object at a position, together with the next position.
     pub(super) fn at(
         &self,
         position: SnapshotPosition,
@@ -132,7 +133,7 @@ impl CacheSnapshot {
         Some((object, self.normal(next)))
     }
 
-    /// The objects from one position to another.
+    /// Iterates over the objects between two positions.
     pub(super) fn between(
         &self,
         from: SnapshotPosition,
@@ -146,7 +147,7 @@ impl CacheSnapshot {
         })
     }
 
-    /// How many objects stand between two positions.
+    /// Returns the number of objects between two positions.
     pub(super) fn distance(&self, from: SnapshotPosition, to: SnapshotPosition) -> usize {
         self.before(to).saturating_sub(self.before(from))
     }
@@ -156,7 +157,7 @@ impl CacheSnapshot {
         whole + position.index
     }
 
-    /// A position at a chunk's end is the next chunk's beginning.
+    /// Normalizes a position at the end of a chunk to the start of the next chunk.
     fn normal(&self, position: SnapshotPosition) -> SnapshotPosition {
         match self.chunks.get(position.chunk) {
             Some(chunk) if position.index >= chunk.len() => {
@@ -167,14 +168,16 @@ impl CacheSnapshot {
     }
 }
 
-/// The chunk that has or would take the place; `None` if there is no chunk.
+/// Returns the index of the chunk that contains or would contain the key, or `None` if there are no
+/// chunks.
 fn chunk_of(chunks: &[Arc<Chunk>], place: &str) -> Option<usize> {
     let first = |chunk: &Arc<Chunk>| chunk.first().is_some_and(|object| object.place() <= place);
     let behind = chunks.partition_point(first);
     (!chunks.is_empty()).then(|| behind.saturating_sub(1))
 }
 
-/// The first place behind all with a prefix, which ends with `/`: the next byte is `0`.
+/// Returns the smallest key greater than all keys with `prefix`. The prefix ends with `/`, and the
+/// byte after `/` is `0`.
 fn behind(prefix: &str) -> String {
     let stem = prefix.strip_suffix('/').unwrap_or(prefix);
     format!("{stem}0")
@@ -205,7 +208,8 @@ mod tests {
     }
 
     fn place(number: u16) -> String {
-        // Namespaces whose names are prefixes of each other, around the slash in byte order.
+        // These namespace names share a prefix and continue with bytes just below and above the
+        // slash.
         let namespaces = ["a", "a-b", "a.b", "a0", "b"];
         format!("{}/{number}", namespaces[usize::from(number) % namespaces.len()])
     }

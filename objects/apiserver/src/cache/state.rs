@@ -1,10 +1,10 @@
-//! What a cache's readers and its one writer share.
+//! The state shared by a cache's readers and its single writer.
 //!
-//! Invariants: only the cache's task writes; snapshot, recent changes and `passed` change together,
-//! under one lock that is held only to swap pointers; readers are notified after the lock is
-//! released, when the change is readable.
+//! Invariants: only the cache's task writes. The snapshot, the recent changes and `passed` change
+//! together, under one lock that is held only to swap pointers. Readers are notified after the lock
+//! is released, when the change is visible.
 //!
-//! Must not know: who reads.
+//! Must not know: the readers.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
@@ -19,18 +19,19 @@ use super::snapshot::CacheSnapshot;
 use super::{CacheError, Object, ObjectShape, Restores};
 use crate::storage::{Revision, Storage};
 
-/// The shared parts of a cache.
+/// The data that a cache shares with its task and its watchers.
 pub(super) struct SharedCache {
     pub(super) shape: ObjectShape,
     pub(super) storage: Arc<dyn Storage>,
     state: RwLock<CacheState>,
-    /// The revision that was passed: the state of `state`, for waiting.
+    /// A channel that mirrors the revision in `state`, so that readers can wait for a revision.
     passed: watch::Sender<Revision>,
-    /// Raised with every change and every new life, for watchers to wait on.
+    /// A counter that is incremented on every change and every reload, to wake watchers.
     moved: watch::Sender<u64>,
-    /// Signals that a reader waits for a revision; the task then asks the store for progress.
+    /// A signal that a reader is waiting for a revision. The task then requests a progress
+    /// notification from the store.
     pub(super) wanted: Notify,
-    /// Whether the store answers progress requests.
+    /// Whether the store responds to progress requests.
     pub(super) tells_progress: AtomicBool,
     /// Whether the last attempt to fill the cache found too many undecryptable objects.
     pub(super) lacks_key: AtomicBool,
@@ -39,31 +40,32 @@ pub(super) struct SharedCache {
 
 #[derive(Debug)]
 pub(super) struct CacheState {
-    /// Raised when the cache was filled again: watchers of an earlier life have missed changes.
+    /// A counter that is incremented on every reload. Watchers from an earlier generation have
+    /// missed changes.
     pub(super) life: u64,
     pub(super) ready: bool,
     pub(super) closed: bool,
     pub(super) passed: Revision,
     pub(super) snapshot: CacheSnapshot,
     pub(super) recent: Recent,
-    /// The objects of the snapshot that stand in for unreadable values, by place.
+    /// The stand-ins for unreadable values in the snapshot, by relative key.
     pub(super) unreadable: BTreeMap<String, Arc<Object>>,
-    /// The count of restores when the snapshot was read.
+    /// The value of the restore counter when the snapshot was read.
     pub(super) restores_seen: u64,
-    /// The highest revision that the cache had passed before a restore.
+    /// The highest revision that the cache had reached before a restore.
     pub(super) lost_until: Revision,
-    /// Earlier states, and from which to which revision each was the state.
+    /// Earlier snapshots, each with the first and last revision at which it was current.
     earlier: VecDeque<(Revision, Revision, CacheSnapshot)>,
-    /// Since when the present one is.
+    /// The revision since which the current snapshot has been current.
     since: Revision,
     compacted: Revision,
 }
 
-/// Changes that were applied to a copy of the snapshot.
+/// A batch of changes, with the copy of the snapshot that they were applied to.
 pub(super) struct CacheUpdate {
     pub(super) snapshot: CacheSnapshot,
     pub(super) events: Vec<Arc<Event>>,
-    /// What the watch has passed now, if it says so.
+    /// The revision that the store's watch has reached, if known.
     pub(super) passed: Revision,
 }
 
@@ -96,17 +98,17 @@ impl SharedCache {
         }
     }
 
-    /// Looks at the state. Nothing that takes long may be done in it.
+    /// Calls a function with the state under the read lock. The function must return quickly.
     pub(super) fn look<T>(&self, at: impl FnOnce(&CacheState) -> T) -> T {
         at(&self.state.read())
     }
 
-    /// Subscribes to changes.
+    /// Subscribes to changes of the cache.
     pub(super) fn moved(&self) -> watch::Receiver<u64> {
         self.moved.subscribe()
     }
 
-    /// Begins a new life with everything that there is at a revision.
+    /// Replaces the contents with a full snapshot at `revision`, which starts a new generation.
     pub(super) fn fill(&self, snapshot: CacheSnapshot, revision: Revision, restores_seen: u64) {
         let (from, to) = snapshot.range("");
         let unreadable = snapshot.between(from, to).filter(|it| it.read_error().is_some());
@@ -128,7 +130,7 @@ impl SharedCache {
         self.tell(revision);
     }
 
-    /// Goes on by some changes.
+    /// Publishes a batch of changes and wakes the readers.
     pub(super) fn advance(&self, step: CacheUpdate) {
         let count = |kind| step.events.iter().filter(|event| event.kind == kind).count();
         let (added, deleted) = (count(EventKind::Added), count(EventKind::Deleted));
@@ -170,7 +172,7 @@ impl SharedCache {
         self.tell(passed);
     }
 
-    /// Ends all watchers: the cache goes away.
+    /// Closes all watchers because the cache is shutting down.
     pub(super) fn close(&self) {
         self.state.write().closed = true;
         self.moved.send_modify(|count| *count += 1);
@@ -191,9 +193,9 @@ impl SharedCache {
         *self.passed.borrow()
     }
 
-    /// Waits until the watch has passed a revision.
+    /// Waits until the cache has reached `revision`.
     ///
-    /// *Errors*: not within three seconds.
+    /// *Errors*: the revision is not reached within three seconds.
     pub(super) async fn wait_passed(&self, revision: Revision) -> Result<(), CacheError> {
         let mut passed = self.passed.subscribe();
         let end = tokio::time::Instant::now() + FRESH_TIMEOUT;
@@ -216,9 +218,9 @@ impl SharedCache {
         }
     }
 
-    /// Waits until the cache was filled.
+    /// Waits until the cache has been filled.
     ///
-    /// *Errors*: not within three seconds.
+    /// *Errors*: the cache is not filled within three seconds.
     pub(super) async fn wait_ready(&self) -> Result<(), CacheError> {
         let mut moved = self.moved();
         let ready = async {
@@ -232,7 +234,7 @@ impl SharedCache {
 }
 
 impl CacheState {
-    /// The state at exactly this revision, if it is still here.
+    /// Returns the snapshot at exactly this revision, if the cache still has it.
     pub(super) fn at(&self, revision: Revision) -> Option<CacheSnapshot> {
         if revision > self.passed || revision < self.compacted || !self.ready {
             return None;

@@ -9,10 +9,10 @@ use super::{Cache, Object, ObjectShape, WatchEvent, Watcher};
 pub(super) use crate::storage::testing::Breakable;
 use crate::storage::{Revision, Storage, StorageError, StoredValue, WriteOutcome};
 
-/// The longest anything may take here.
+/// The timeout for any wait in these tests.
 pub(super) const PATIENCE: Duration = Duration::from_secs(10);
 
-/// A resource with namespaces, whose one selectable field is `spec.node`.
+/// Returns the shape of a namespaced test resource whose only selectable field is `spec.node`.
 pub(super) fn shape() -> ObjectShape {
     ObjectShape {
         prefix: "/things/".to_owned(),
@@ -24,7 +24,7 @@ pub(super) fn shape() -> ObjectShape {
     }
 }
 
-/// What would be stored for an object.
+/// Returns the stored JSON of a test object.
 pub(super) fn value(name: &str, app: &str, node: &str) -> Bytes {
     let object = serde_json::json!({
         "kind": "Thing", "apiVersion": "v1",
@@ -34,7 +34,7 @@ pub(super) fn value(name: &str, app: &str, node: &str) -> Bytes {
     Bytes::from(object.to_string())
 }
 
-/// An object at a place and a revision.
+/// Builds a cached object with the given relative key and revision.
 pub(super) fn object(place: &str, revision: u64) -> Arc<Object> {
     let stored = StoredValue {
         key: format!("/things/{place}"),
@@ -46,14 +46,14 @@ pub(super) fn object(place: &str, revision: u64) -> Arc<Object> {
 }
 
 impl Breakable {
-    /// A cache over this storage, filled.
+    /// Starts a cache over this storage and waits until the cache is filled.
     pub(super) async fn cache(self: &Arc<Self>) -> Arc<Cache> {
         let cache = Cache::start(Arc::clone(self) as Arc<dyn Storage>, shape());
         cache.ready().await.expect("filled in time");
         cache
     }
 
-    /// Writes an object whatever it was before.
+    /// Creates or overwrites an object.
     pub(super) async fn put(&self, place: &str, app: &str, node: &str) -> Revision {
         let key = format!("/things/{place}");
         let before = self.memory.get(&key).await.expect("memory").stored;
@@ -77,7 +77,7 @@ fn done(written: Result<WriteOutcome, StorageError>) -> Revision {
     }
 }
 
-/// A watcher's next event, in short: `ADDED a/x at 5`.
+/// Returns a summary of the watcher's next event, such as `ADDED a/x at 5`.
 pub(super) async fn next_event(watcher: &mut Watcher) -> String {
     let event = tokio::time::timeout(PATIENCE, watcher.next()).await.expect("told in time");
     let (kind, object) = match event {

@@ -1,4 +1,4 @@
-//! What a cache promises, over a storage that can be broken on purpose.
+//! Tests of the cache's guarantees, using a storage with injectable faults.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -25,7 +25,7 @@ async fn list(cache: &Cache, query: ListQuery) -> ListPage {
     cache.list(query).await.expect("listed")
 }
 
-// Lists and gets.
+// Tests of lists and gets.
 
 #[tokio::test]
 async fn what_was_written_anywhere_is_listed_by_every_cache_at_once() {
@@ -72,7 +72,7 @@ async fn a_consistent_list_does_not_wait_for_a_watch_that_cannot_tell_how_far_it
     let storage = Breakable::new();
     storage.silence();
     let cache = storage.cache().await;
-    // The watch is open once its first change was seen.
+    // Seeing a first change proves that the cache's watch is open.
     let first = storage.put("a/x", "web", "n").await;
     cache.wait_passed(first).await.expect("passed by the event");
     storage.hold(true);
@@ -123,7 +123,8 @@ async fn pages_under_writes_are_one_consistent_state_from_cache_and_from_store()
         storage.put(&format!("a/x{number:02}"), "old", "n").await;
     }
     let cache = storage.cache().await;
-    // Few writes between two pages are answered from the cache, many from the store.
+    // With few writes between two pages, the cache serves the next page. With many writes, the
+    // store does.
     for writes in [3, STATES_MAX] {
         let whole = list(&cache, ListQuery::default()).await;
         let query = ListQuery { limit: 7, ..ListQuery::default() };
@@ -277,7 +278,7 @@ async fn a_list_is_json_in_which_items_carry_no_kind() {
     assert_eq!(json["items"], serde_json::json!([]));
 }
 
-// Objects.
+// Tests of cached objects.
 
 #[test]
 fn an_object_has_its_revision_and_loses_nothing() {
@@ -306,7 +307,7 @@ fn an_object_has_its_revision_and_loses_nothing() {
     }
 }
 
-// Watches.
+// Tests of watches.
 
 #[tokio::test]
 async fn a_watch_begins_where_it_was_told_to() {
@@ -470,14 +471,14 @@ async fn a_watcher_that_does_not_read_is_ended_and_holds_nobody_up() {
     let query = WatchQuery { resource_version: at(1), ..WatchQuery::default() };
     let mut slow = cache.watch(query.clone()).await.expect("opened");
     let mut quick = cache.watch(query).await.expect("opened");
-    // So large that few more than the least number of changes are kept.
+    // The objects are so large that the ring keeps little more than its minimum number of changes.
     let count = RECENT_MIN + 10;
     let large = "x".repeat(RECENT_BYTES_MAX / RECENT_MIN / 2);
     let mut seen = 0;
     for number in 0..count {
         storage.put(&format!("a/x{}", number % 3), &large, "n").await;
         if number % 50 == 0 {
-            // The quick one keeps up with the cache, however far that has come.
+            // The fast watcher keeps up with the changes written so far.
             while seen < number {
                 assert!(next_event(&mut quick).await.contains(" a/x"));
                 seen += 1;

@@ -1,12 +1,12 @@
-//! Continue tokens: where a list goes on.
+//! Continue tokens, which mark the position at which a paginated list resumes.
 //!
-//! *Source*: `metadata.continue` of Kubernetes: base64url of
-//! `{"v":"meta.k8s.io/v1","rv":N,"start":"name\u0000"}`, where `start` is relative to what is
-//! listed and a revision of −1 stands for the newest.
+//! *Source*: Kubernetes' `metadata.continue` is the base64url encoding of
+//! `{"v":"meta.k8s.io/v1","rv":N,"start":"name\u0000"}`, where `start` is relative to the listed
+//! prefix and a revision of −1 means the latest revision.
 //!
-//! Invariant: a token, also a forged one, never leads outside what is listed.
+//! Invariant: no token, even a forged one, gives access to keys outside the listed prefix.
 //!
-//! Must not know: what is listed.
+//! Must not know: the listed resource.
 
 use base64::engine::general_purpose::{GeneralPurpose, NO_PAD, URL_SAFE_NO_PAD};
 use base64::{Engine as _, alphabet};
@@ -18,12 +18,12 @@ use crate::storage::Revision;
 
 const VERSION: &str = "meta.k8s.io/v1";
 
-/// Where a list goes on.
+/// The position at which a paginated list resumes.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct ContinueToken {
-    /// At which revision; none for the newest.
+    /// The revision of the list. `None` means the latest revision.
     pub(super) revision: Option<Revision>,
-    /// At which key, relative to what is listed; inclusive.
+    /// The first key of the next page, relative to the listed prefix.
     pub(super) start: String,
 }
 
@@ -45,7 +45,7 @@ struct DecodedToken {
 }
 
 impl ContinueToken {
-    /// The token of what stands behind a key.
+    /// Creates a token that resumes the list after `key`.
     pub(super) fn behind(key: &str, revision: Revision) -> Self {
         ContinueToken { revision: Some(revision), start: format!("{key}\0") }
     }
@@ -56,9 +56,9 @@ impl ContinueToken {
         URL_SAFE_NO_PAD.encode(serde_json::to_string(&token).expect("strings and a number"))
     }
 
-    /// Reads a token.
+    /// Decodes a token.
     ///
-    /// *Errors*: 400 in the real server's words.
+    /// *Errors*: 400 with kube-apiserver's message.
     pub(super) fn decode(text: &str) -> Result<Self, CacheError> {
         Self::read(text).map_err(|why| {
             let what = "invalid continue token: continue key is not valid";
@@ -81,7 +81,8 @@ impl ContinueToken {
             return Err(format!("encoded start key empty (version {VERSION})"));
         }
         let start = token.start.strip_prefix('/').unwrap_or(&token.start).to_owned();
-        // Compat: what Go's path.Clean would change is refused, or the key could lead elsewhere.
+        // Compat: reject any key that Go's `path.Clean` would change, because such a key could
+        // escape the prefix.
         if start.split('/').any(|part| matches!(part, "" | "." | "..")) {
             return Err(token.start);
         }
@@ -90,12 +91,13 @@ impl ContinueToken {
     }
 }
 
-/// Compat: what is left over of the last byte may be anything.
+/// A base64 decoder that behaves like Go's. Compat: the unused bits of the last character may have
+/// any value.
 const AS_GO: GeneralPurpose =
     GeneralPurpose::new(&alphabet::URL_SAFE, NO_PAD.with_decode_allow_trailing_bits(true));
 
-/// Compat: Go's error for invalid base64, with the offset of the first illegal byte or incomplete
-/// group.
+/// Returns Go's error message for invalid base64. Compat: the message has the offset of the first
+/// illegal byte or incomplete group.
 fn no_base64(text: &str) -> String {
     let fits = |byte: u8| byte.is_ascii_alphanumeric() || byte == b'-' || byte == b'_';
     let wrong = text.bytes().position(|byte| !fits(byte));
@@ -103,7 +105,8 @@ fn no_base64(text: &str) -> String {
     format!("illegal base64 data at input byte {at}")
 }
 
-/// Compat: Go's errors for invalid JSON, in the likely cases.
+/// Returns the error message for invalid JSON. Compat: the message matches Go's in the common
+/// cases.
 fn parsing(json: &[u8], error: &serde_json::Error) -> String {
     if error.is_eof() {
         return "unexpected end of JSON input".to_owned();

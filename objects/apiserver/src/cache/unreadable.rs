@@ -1,11 +1,10 @@
-//! Stored values that cannot be decrypted or decoded.
+//! Handles stored values that cannot be decrypted or decoded.
 //!
-//! Such a value keeps its place in the cache: as the object's last readable state if the cache had
-//! one, or else as a placeholder with nothing but a name. Only readers of metadata get
-//! placeholders.
+//! Such a value stays in the cache as a stand-in: the object's last readable state if the cache had
+//! one, or else a placeholder with only a name. Only readers of metadata receive placeholders.
 //!
-//! Invariant: no watcher sees an object deleted because it became unreadable. A garbage collector
-//! would delete its dependents.
+//! Invariant: no watcher sees an object as deleted because the object became unreadable. The
+//! garbage collector would otherwise delete the object's dependents.
 
 use std::sync::Arc;
 
@@ -15,13 +14,14 @@ use super::{Cache, CacheError, Object, ObjectError};
 use crate::storage::{StorageError, StoredValue};
 
 impl Cache {
-    /// Returns the unreadable objects of a namespace, or of all.
+    /// Returns the unreadable objects in one namespace, or in all namespaces.
     pub(crate) fn unreadable(&self, namespace: Option<&str>) -> Vec<Arc<Object>> {
         let is_in = |it: &&Arc<Object>| namespace.is_none() || it.namespace() == namespace;
         self.shared.look(|state| state.unreadable.values().filter(is_in).cloned().collect())
     }
 
-    /// Whether the resource has objects and none can be decrypted, as with a wrong key.
+    /// Returns whether the resource has objects and none of them can be decrypted, as happens with
+    /// a wrong key.
     pub(crate) fn decrypts_nothing(&self) -> bool {
         self.shared.look(|state| {
             let count = undecryptable(state.unreadable.values()).len();
@@ -29,7 +29,8 @@ impl Cache {
         })
     }
 
-    /// Like [`Cache::in_namespace`], for admission, which must not skip a rule.
+    /// Returns the objects of a namespace like [`Cache::in_namespace`], but fails if one of them
+    /// has never been readable. Admission uses this method because it must not skip a rule.
     pub(crate) async fn all_in_namespace(
         &self,
         namespace: &str,
@@ -38,7 +39,8 @@ impl Cache {
         self.check_complete(Some(namespace)).map(|()| objects)
     }
 
-    /// Fails if an object of a namespace, or of any, has never been read.
+    /// Fails if an object in the namespace, or in any namespace for `None`, has never been
+    /// readable.
     pub(super) fn check_complete(&self, namespace: Option<&str>) -> Result<(), CacheError> {
         let unreadable = self.unreadable(namespace);
         let error =
@@ -48,7 +50,8 @@ impl Cache {
 }
 
 impl SharedCache {
-    /// Reads a value, or makes its stand-in from the object that `last` finds at its place.
+    /// Decodes a value. If decoding fails, builds a stand-in from the earlier object that `last`
+    /// returns for the key.
     ///
     /// *Errors*: the key cannot belong to an object of this resource.
     pub(super) fn read_or_stand_in(
@@ -62,17 +65,18 @@ impl SharedCache {
         })
     }
 
-    /// Returns the object that the cache has at a place now.
+    /// Returns the currently cached object with the given relative key.
     pub(super) fn cached(&self, place: &str) -> Option<Arc<Object>> {
         self.look(|state| state.snapshot.get(place).cloned())
     }
 
-    /// Returns why each of the cached objects that no key opens is unreadable.
+    /// Returns the errors of all cached objects that cannot be decrypted.
     pub(super) fn undecryptable(&self) -> Vec<ObjectError> {
         self.look(|state| undecryptable(state.unreadable.values()))
     }
 
-    /// Whether a key has arrived, or a KMS plugin is back, for one of the unreadable objects.
+    /// Returns whether an undecryptable object has become readable, because a key was added or a
+    /// KMS plugin recovered.
     pub(super) async fn can_decrypt_again(&self) -> bool {
         for error in self.undecryptable() {
             let stored = self.storage.get(&error.key).await.ok().and_then(|got| got.stored);
@@ -91,8 +95,8 @@ pub(super) fn undecryptable<'a>(
     objects.filter_map(|it| it.read_error()).filter(|it| it.is_encrypted).cloned().collect()
 }
 
-/// Fails if so many objects cannot be decrypted that the server must lack a key. Lists without them
-/// would do more harm than no lists.
+/// Fails if so many objects are undecryptable that the server must be missing a key. Serving lists
+/// without those objects would do more harm than failing the lists.
 pub(super) fn check_key(undecryptable: Vec<ObjectError>) -> Result<(), StorageError> {
     if undecryptable.len() <= UNDECRYPTABLE_MAX { Ok(()) } else { Err(missing_key(undecryptable)) }
 }

@@ -1,10 +1,11 @@
-//! One watch of a cache's objects.
+//! One watch on the objects of a cache.
 //!
-//! A watcher has a place in the ring of recent changes and reads on at its own pace; what it has
-//! not read yet costs nothing. One that is so slow that the ring has moved past its place is ended.
+//! A watcher has a position in the ring of recent changes and reads at its own pace, so unread
+//! events cost no extra memory. A watcher is closed if it is so slow that the ring has evicted its
+//! position.
 //!
-//! Invariants: a watcher gets every change after its beginning that concerns its selection,
-//! once, in order; a bookmark's revision is one up to which it has everything.
+//! Invariants: a watcher gets every matching change after its start revision, exactly once and in
+//! order. A bookmark carries a revision up to which the watcher has received all events.
 //!
 //! Must not know: how events are sent.
 
@@ -31,22 +32,22 @@ pub enum WatchEvent {
     Added(WatchedObject),
     /// A selected object was changed.
     Modified(WatchedObject),
-    /// An object was removed, or is no longer selected: its last selected state, with the revision
-    /// at which it went away.
+    /// An object was deleted or no longer matches the selector. The event has the object's last
+    /// matching state, with the revision of this change.
     Deleted(WatchedObject),
-    /// Everything up to this revision was sent; the flag is for the annotation
+    /// All events up to this revision have been sent. The flag corresponds to the annotation
     /// `k8s.io/initial-events-end: "true"`.
     Bookmark {
-        /// The revision.
+        /// The revision that the watch has reached.
         revision: Revision,
-        /// Whether the initial events end here.
+        /// Whether this bookmark marks the end of the initial events.
         initial_events_end: bool,
     },
-    /// The watch cannot go on; the last event.
+    /// The watch has failed. No further events follow.
     Error(CacheError),
 }
 
-/// An object in a watch event, and the event's line, which all its watchers share.
+/// The object of a watch event, with access to the serialized event that all watchers share.
 #[derive(Debug, Clone)]
 pub struct WatchedObject {
     kind: EventKind,
@@ -55,14 +56,14 @@ pub struct WatchedObject {
 }
 
 impl WatchedObject {
-    /// The object.
+    /// Returns the object of the event.
     #[must_use]
     pub fn object(&self) -> &Arc<Object> {
         &self.object
     }
 
-    /// The line of the JSON watch stream with the object as it is stored, made once for all
-    /// watchers: `{"type":"ADDED","object":{…}}` and a line feed.
+    /// Returns the event as a line of the JSON watch stream: `{"type":"ADDED","object":{…}}` and a
+    /// line feed. The object is in the stored version, and the line is built once for all watchers.
     #[must_use]
     pub fn line(&self) -> Bytes {
         match &self.event {
@@ -74,7 +75,7 @@ impl WatchedObject {
     }
 }
 
-/// A watch that is under way.
+/// An open watch on a cache.
 pub struct Watcher {
     shared: Arc<SharedCache>,
     moved: watch::Receiver<u64>,
@@ -83,32 +84,33 @@ pub struct Watcher {
     name: Option<String>,
     selection: Selection,
     with_placeholders: bool,
-    /// What has to be sent before anything else.
+    /// The queued events, which are sent before any other events.
     ready: VecDeque<WatchEvent>,
     initial: Option<Initial>,
-    /// The number of the next change to be read.
+    /// The sequence number of the next change to read from the ring.
     next: u64,
-    /// Changes up to this revision are not sent: the watch began behind them.
+    /// The revision that the watch has reached. Changes up to and including this revision are not
+    /// sent.
     after: Revision,
     bookmarks: Option<Pin<Box<Sleep>>>,
     end: Option<Pin<Box<Sleep>>>,
     over: bool,
 }
 
-/// The objects that are sent first.
+/// The existing objects that are sent as initial events.
 struct Initial {
     snapshot: CacheSnapshot,
     at: SnapshotPosition,
     to: SnapshotPosition,
-    /// The bookmark that follows them, if it was asked for.
+    /// The revision of the bookmark that follows the initial events, if the client requested one.
     bookmark: Option<Revision>,
 }
 
-/// Where a watch begins.
+/// The starting point of a watch.
 enum WatchOrigin {
-    /// With everything that there is.
+    /// The watch starts by sending all existing objects.
     State(CacheSnapshot, Revision),
-    /// Behind the revision that was asked for.
+    /// The watch starts with the first change after the requested revision.
     Behind,
 }
 
@@ -120,7 +122,7 @@ impl std::fmt::Debug for Watcher {
 
 /// Opens a watch.
 ///
-/// *Errors*: an invalid revision, or a cache that is not filled in time. Other errors are sent as
+/// *Errors*: the revision is invalid, or the cache is not filled in time. Other errors are sent as
 /// events, as kube-apiserver does once it has accepted a watch.
 pub(super) async fn open(
     shared: &Arc<SharedCache>,
@@ -145,9 +147,9 @@ pub(super) async fn open(
     Ok(watcher)
 }
 
-/// The revision a watch asks for, once the cache can begin with it.
+/// Resolves the start revision of a watch within the watch's timeout.
 ///
-/// Compat: a watch whose time is up before that ends with an error, not just so.
+/// Compat: a watch that times out before it can start ends with an error rather than silently.
 async fn in_time(shared: &SharedCache, query: &WatchQuery) -> Result<Revision, CacheError> {
     match query.timeout {
         Some(timeout) if !timeout.is_zero() => {
@@ -159,7 +161,7 @@ async fn in_time(shared: &SharedCache, query: &WatchQuery) -> Result<Revision, C
     }
 }
 
-/// Whether the watch begins with what is the newest now.
+/// Returns whether the watch must start at the store's current revision.
 fn reads_store(query: &WatchQuery) -> bool {
     let unset = matches!(query.resource_version.as_deref(), None | Some(""));
     unset && query.send_initial_events.is_some()
@@ -170,7 +172,8 @@ async fn asked(shared: &SharedCache, query: &WatchQuery) -> Result<Revision, Cac
         true => shared.storage.current_revision().await?,
         false => parse_resource_version(query.resource_version.as_deref())?,
     };
-    // A client from before a restore would wait for its revision, and miss the changes up to it.
+    // A client with a revision from before a restore would wait for that revision and miss all
+    // changes up to it.
     let (passed, lost_until) = shared.look(|state| (state.passed, state.lost_until));
     if passed < asked && asked <= lost_until && shared.storage.current_revision().await? < asked {
         return Err(CacheError::watch_expired(asked, passed));
@@ -208,7 +211,7 @@ impl Watcher {
         watcher
     }
 
-    /// Takes a place in the ring.
+    /// Positions the watcher in the ring, and returns how the watch starts.
     fn begin(
         &mut self,
         state: &CacheState,
@@ -239,10 +242,10 @@ impl Watcher {
         self.over = true;
     }
 
-    /// The next event; `None` when the watch is over, because its time is up or because this
+    /// Returns the next event, or `None` once the watch has ended because it timed out or the
     /// watcher was too slow.
     ///
-    /// *Cancellation*: safe, nothing is lost.
+    /// *Cancellation*: safe; no event is lost.
     pub async fn next(&mut self) -> Option<WatchEvent> {
         loop {
             if let Some(event) = self.next_pending() {
@@ -259,7 +262,7 @@ impl Watcher {
         }
     }
 
-    /// All further events as a stream.
+    /// Converts the watcher into a stream of its remaining events.
     pub fn into_stream(self) -> impl futures::Stream<Item = WatchEvent> + Send + 'static {
         futures::stream::unfold(self, |mut watcher| async move {
             let event = watcher.next().await?;
@@ -289,7 +292,7 @@ impl Watcher {
         Some(WatchEvent::Bookmark { revision, initial_events_end: true })
     }
 
-    /// Reads on in the ring; false if there is nothing new.
+    /// Reads the next changes from the ring. Returns false if there are no new changes.
     fn read(&mut self) -> bool {
         enum RecentLookup {
             Closed,
@@ -322,7 +325,7 @@ impl Watcher {
         true
     }
 
-    /// The event that this watcher gets for a change, if any.
+    /// Returns the event that this watcher gets for a change, if any.
     fn tell(&self, event: &Arc<Event>) -> Option<WatchEvent> {
         let is = event.kind != EventKind::Deleted && self.selects(&event.object);
         let was = event.previous.as_ref().is_some_and(|previous| self.selects(previous));
@@ -350,7 +353,8 @@ impl Watcher {
 
     async fn wait(&mut self) {
         tokio::select! {
-            // Order: times first, or changes that never cease would keep them off.
+            // Order: check the timers first, because a constant stream of changes would otherwise
+            // starve them.
             biased;
             () = due(self.end.as_mut()) => self.over = true,
             () = due(self.bookmarks.as_mut()) => self.bookmark(),
@@ -375,7 +379,7 @@ impl Watcher {
         }
     }
 
-    /// In a minute, or shortly before the end.
+    /// Returns the time of the next bookmark: in one minute, or shortly before the watch times out.
     fn next_bookmark(&self) -> Instant {
         let now = Instant::now();
         let usual = now + BOOKMARK_INTERVAL;
@@ -387,7 +391,7 @@ impl Watcher {
     }
 }
 
-/// Ends at a time, or never.
+/// Waits for the timer, or forever if there is no timer.
 async fn due(sleep: Option<&mut Pin<Box<Sleep>>>) {
     match sleep {
         Some(sleep) => sleep.as_mut().await,

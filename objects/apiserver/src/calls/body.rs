@@ -1,4 +1,4 @@
-//! The body of a request that is sent, or that may be passed on.
+//! The body of an outgoing or proxied request.
 
 use std::pin::Pin;
 use std::task::{Context, Poll};
@@ -7,11 +7,11 @@ use bytes::Bytes;
 use http_body::{Body, Frame, SizeHint};
 use hyper::body::Incoming;
 
-/// Bytes that are there, or what a client is still sending.
+/// A request body that is either fully buffered or still streaming from a client.
 #[derive(Debug)]
 pub(crate) enum CallBody {
     Whole(Bytes),
-    /// Read only as fast as the receiver takes it.
+    /// A client's body, which is read only as fast as the backend accepts it.
     Client(Incoming),
 }
 

@@ -1,7 +1,6 @@
-//! Makes calls, over connections that it keeps for the next ones.
+//! Sends outgoing HTTPS requests over pooled connections.
 //!
-//! Invariant: destinations that differ in the server's name or in whom to believe share no
-//! connection.
+//! Invariant: destinations that differ in server name or CA bundle never share a connection.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -20,35 +19,37 @@ use rustls::pki_types::ServerName;
 use super::line::LineMaker;
 use super::{CallBody, CallError, Destination, FindEndpoint, host_and_port, trust};
 
-/// Servers to which connections are kept. Compat: kube-apiserver's number.
+/// The maximum number of servers for which connections are pooled. Compat: the same limit as in
+/// kube-apiserver.
 const SERVERS_MAX: usize = 200;
-/// Connections to one endpoint that wait for the next call, and for how long.
+/// The maximum number of idle connections to one endpoint, and the time after which an idle
+/// connection is closed.
 pub(super) const IDLE_MAX: usize = 25;
 const IDLE_TIMEOUT: Duration = Duration::from_secs(90);
-/// How long connecting may take, with the handshake.
+/// The timeout for connecting, including the TLS handshake.
 pub(super) const CONNECT_TIMEOUT: Duration = Duration::from_secs(30);
-/// What is read ahead of an answer, and what waits to be sent of a request.
+/// The maximum size of a connection's read buffer and of its write buffer.
 const BUFFER_BYTES_MAX: usize = 128 * 1024;
 
 pub(super) type HttpsClient = Client<LineMaker, CallBody>;
 
-/// How long a call may take, and how many bytes its answer may have.
+/// The timeout of a call and the maximum size of its response.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct CallLimits {
     pub(crate) timeout: Duration,
     pub(crate) answer_bytes_max: usize,
 }
 
-/// What was answered.
+/// The response to a call.
 #[derive(Debug, Clone)]
 pub(crate) struct CallAnswer {
     pub(crate) code: u16,
-    /// The media type as it was sent; empty if none was.
+    /// The `Content-Type` of the response. Empty if the header is missing.
     pub(crate) media: String,
     pub(crate) body: Bytes,
 }
 
-/// See the module's page.
+/// An HTTPS client that keeps a connection pool for each server.
 #[derive(Default)]
 pub(crate) struct Caller {
     clients: Mutex<HashMap<(Bytes, String), HttpsClient>>,
@@ -61,10 +62,10 @@ impl std::fmt::Debug for Caller {
 }
 
 impl Caller {
-    /// Posts JSON, and reads the answer.
+    /// Posts JSON and reads the response.
     ///
-    /// *Errors*: no server was reached, or there is no whole answer within the limits. A refusal by
-    /// the called server is an answer.
+    /// *Errors*: the server is unreachable, or no complete response arrives within the limits. An
+    /// HTTP error status is returned as a normal response.
     pub(crate) async fn post(
         &self,
         to: &Destination,
@@ -101,7 +102,7 @@ impl Caller {
         tokio::time::timeout(limits.timeout, call).await.map_err(|_| CallError::Timeout)?
     }
 
-    /// The client of a server, with its connections.
+    /// Returns the pooled client for a destination, creating it if necessary.
     fn client(&self, to: &Destination) -> Result<HttpsClient, CallError> {
         let key = (to.ca_bundle().clone(), to.server_name());
         if let Some(client) = self.clients.lock().get(&key) {
@@ -110,21 +111,21 @@ impl Caller {
         let client = https_client(trust::client_config(&key.0)?, &key.1)?;
         let mut clients = self.clients.lock();
         if clients.len() >= SERVERS_MAX {
-            // Calls under way keep theirs; the others connect anew.
+            // Calls in progress keep their clients, and later calls reconnect.
             clients.clear();
         }
         Ok(clients.entry(key).or_insert(client).clone())
     }
 }
 
-/// A pool of connections to a server whose certificate has this name.
+/// Creates a connection pool for a server whose certificate must be valid for `name`.
 pub(super) fn https_client(tls: Arc<ClientConfig>, name: &str) -> Result<HttpsClient, CallError> {
     let server = ServerName::try_from(name.to_owned())
         .map_err(|error| CallError::Setup(format!("{name}: {error}")))?;
     Ok(pool(LineMaker { tls, server: Some(server), timeout: CONNECT_TIMEOUT }, IDLE_MAX))
 }
 
-/// A pool that keeps so many idle connections to each address.
+/// Creates a connection pool that keeps up to `idle_max` idle connections per address.
 pub(super) fn pool(lines: LineMaker, idle_max: usize) -> HttpsClient {
     Client::builder(TokioExecutor::new())
         .pool_timer(TokioTimer::new())
@@ -144,7 +145,7 @@ mod tests {
     use super::super::testing::{HttpsServer, Reply};
     use super::*;
 
-    /// One endpoint for all services.
+    /// A resolver that returns the same endpoint for every service.
     struct FixedEndpoint(u16);
 
     #[async_trait]
@@ -172,7 +173,7 @@ mod tests {
             let text = String::from_utf8_lossy(&answer.body).into_owned();
             assert_eq!((answer.code, text.as_str()), (200, "hook.a.svc:443 /x?timeout=5s"));
         }
-        // The connection is kept.
+        // The connection is reused.
         assert_eq!(server.connections.load(Ordering::SeqCst), 1);
     }
 

@@ -1,4 +1,4 @@
-//! Where a call goes, and whom to believe there.
+//! The destination of an outgoing call, and the CAs that are trusted for it.
 
 use async_trait::async_trait;
 use bytes::Bytes;
@@ -6,24 +6,24 @@ use url::Url;
 
 use super::CallError;
 
-/// The port of an HTTPS server that names none.
+/// The default port for an HTTPS URL.
 const HTTPS_PORT: u16 = 443;
 
-/// A port of a service of the cluster.
+/// A port of a Service in the cluster.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub(crate) struct ServicePort {
     pub(crate) namespace: String,
     pub(crate) name: String,
-    /// As the service has it, which may not be that of its pods.
+    /// The Service's port, which may differ from the target port of its pods.
     pub(crate) port: u16,
 }
 
-/// Finds who answers for a service.
+/// Resolves a Service to one of its endpoints.
 #[async_trait]
 pub(crate) trait FindEndpoint: Send + Sync {
-    /// A host and port behind the service, ready to be asked.
+    /// Returns the host and port of a ready endpoint of the service.
     ///
-    /// *Errors*: there is no such service or port, or no endpoint is ready.
+    /// *Errors*: the service or port does not exist, or no endpoint is ready.
     async fn endpoint(&self, service: &ServicePort) -> Result<(String, u16), CallError>;
 }
 
@@ -33,21 +33,21 @@ enum Place {
     Service(ServicePort),
 }
 
-/// See the module's page.
+/// The destination of a call: a URL or a Service, with a path and a CA bundle.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub(crate) struct Destination {
     place: Place,
-    /// The host as the `Host` header and refusals show it.
+    /// The host and optional port, as used in the `Host` header and in error messages.
     authority: String,
     path: String,
-    /// Who may have signed the certificate, as PEM; empty for those that the machine trusts.
+    /// The trusted CAs in PEM format. If the bundle is empty, the system's CAs are trusted.
     ca_bundle: Bytes,
 }
 
 impl Destination {
-    /// A server somewhere: `https://HOST[:PORT][/PATH]`.
+    /// Creates a destination from a URL of the form `https://HOST[:PORT][/PATH]`.
     ///
-    /// *Errors*: it is no such URL.
+    /// *Errors*: `text` is not such a URL.
     pub(crate) fn url(text: &str, ca_bundle: Bytes) -> Result<Self, CallError> {
         let url = Url::parse(text).map_err(|error| CallError::Setup(error.to_string()))?;
         let host = url.host_str().filter(|_| url.scheme() == "https");
@@ -58,14 +58,15 @@ impl Destination {
         Ok(Self { place, authority, path: whole_path(url.path()), ca_bundle })
     }
 
-    /// A server behind a service, whose certificate is one for `NAME.NAMESPACE.svc`.
+    /// Creates a destination for a Service. The server's certificate must be valid for
+    /// `NAME.NAMESPACE.svc`.
     pub(crate) fn service(service: ServicePort, path: &str, ca_bundle: Bytes) -> Self {
         let ServicePort { namespace, name, port } = &service;
         let authority = format!("{name}.{namespace}.svc:{port}");
         Self { place: Place::Service(service), authority, path: whole_path(path), ca_bundle }
     }
 
-    /// The URL with a query, as refusals name it.
+    /// Returns the URL with the given query, for use in error messages.
     pub(crate) fn shown(&self, query: &str) -> String {
         let Self { authority, path, .. } = self;
         if query.is_empty() {
@@ -87,7 +88,7 @@ impl Destination {
         &self.ca_bundle
     }
 
-    /// The name that the certificate must have.
+    /// Returns the name for which the server's certificate must be valid.
     pub(super) fn server_name(&self) -> String {
         match &self.place {
             Place::Host(host, _) => host.trim_matches(['[', ']']).to_owned(),
@@ -97,7 +98,7 @@ impl Destination {
         }
     }
 
-    /// The host and port to connect to.
+    /// Resolves the host and port to connect to.
     pub(super) async fn endpoint(
         &self,
         services: &dyn FindEndpoint,
@@ -109,12 +110,12 @@ impl Destination {
     }
 }
 
-/// Compat: a path begins with a slash and ends with none.
+/// Normalizes a path. Compat: the path has a leading slash and no trailing slash.
 fn whole_path(path: &str) -> String {
     format!("/{}", path.trim_matches('/'))
 }
 
-/// `host:port`, with brackets around an IPv6 address.
+/// Formats `host:port`, with brackets around an IPv6 address.
 pub(crate) fn host_and_port(host: &str, port: u16) -> String {
     let is_bare_v6 = host.contains(':') && !host.starts_with('[');
     if is_bare_v6 { format!("[{host}]:{port}") } else { format!("{host}:{port}") }

@@ -1,35 +1,35 @@
-//! Why a call failed.
+//! The errors of outgoing calls.
 //!
-//! Compat: users search the web for these messages; they are those of Go's HTTP client.
+//! Compat: the messages match those of Go's HTTP client, because users search the web for them.
 
 use std::error::Error;
 use std::io;
 
-/// See the module's page.
+/// The reason why an outgoing call failed.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub(crate) enum CallError {
-    /// The configuration leads nowhere.
+    /// The configuration of the destination is invalid.
     #[error("{0}")]
     Setup(String),
-    /// There is no such service, or it has no ready endpoint.
+    /// The service does not exist or has no ready endpoint.
     #[error("{0}")]
     Service(String),
-    /// No server was reached, or the connection broke before the answer began.
+    /// The server was unreachable, or the connection broke before the response started.
     #[error("{0}")]
     Connection(String),
-    /// The answer was not there in time.
+    /// The response did not arrive in time.
     #[error("context deadline exceeded")]
     Timeout,
-    /// The answer broke off.
+    /// The connection broke while the response body was being read.
     #[error("unexpected error when reading response body. Please retry. Original error: {0}")]
     Broken(String),
-    /// The answer is longer than it may be.
+    /// The response exceeds the size limit.
     #[error("the response is larger than {0} bytes")]
     TooLarge(usize),
 }
 
 impl CallError {
-    /// An error of the connection, described by its innermost cause.
+    /// Converts a connection error, describing it by its root cause.
     pub(super) fn of_connection(error: &(dyn Error + 'static), address: &str) -> Self {
         let mut cause: &(dyn Error + 'static) = error;
         loop {
@@ -66,7 +66,7 @@ impl CallError {
 fn of_tls(error: &rustls::Error) -> String {
     use rustls::{CertificateError, Error};
     let why = match error {
-        // Two CAs with the same name can only be distinguished by their signatures.
+        // An unknown CA with the same name as a trusted CA shows up as a bad signature.
         Error::InvalidCertificate(
             CertificateError::UnknownIssuer | CertificateError::BadSignature,
         ) => "certificate signed by unknown authority".to_owned(),

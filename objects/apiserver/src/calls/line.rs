@@ -1,4 +1,5 @@
-//! A connection of a call: TCP, then TLS by the destination's name.
+//! Opens the connections for outgoing calls: TCP first, then TLS with the destination's server
+//! name.
 
 use std::io;
 use std::pin::Pin;
@@ -19,15 +20,15 @@ use tokio_rustls::TlsConnector;
 use tokio_rustls::client::TlsStream;
 use tokio_util::either::Either;
 
-/// Finds a peer that vanished while its connection was silent, in less than three minutes.
+/// TCP keepalive settings that detect a dead peer on an idle connection in less than three minutes.
 pub(crate) const TCP_KEEPALIVE: TcpKeepalive =
     TcpKeepalive::new().with_time(Duration::from_secs(30)).with_interval(Duration::from_secs(15));
 
-/// Connects to the host and port of a URI, and believes who proves to be the server.
+/// A connector that dials the host and port of a URI and verifies the server's certificate.
 #[derive(Clone)]
 pub(super) struct LineMaker {
     pub(super) tls: Arc<ClientConfig>,
-    /// The name in the certificate; none for the host of the URI.
+    /// The name to verify the certificate against. `None` uses the host of the URI.
     pub(super) server: Option<ServerName<'static>>,
     pub(super) timeout: Duration,
 }
@@ -60,7 +61,7 @@ impl tower::Service<Uri> for LineMaker {
     }
 }
 
-/// A connection.
+/// An outgoing connection, either TLS or plain TCP.
 pub(super) struct Line(TokioIo<Either<TlsStream<TcpStream>, TcpStream>>);
 
 impl Connection for Line {

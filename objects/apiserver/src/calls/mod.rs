@@ -1,13 +1,13 @@
-//! Calls that go out: to the server that a configuration names, by URL or by a Service.
+//! Outgoing calls to servers that a configuration names by URL or by Service.
 //!
-//! A [`Destination`] says where a call goes and whom to believe there, a [`Caller`] makes it over
-//! kept-alive connections and reads no more of the answer than its limit. A [`Relay`] passes
-//! the requests of clients on, and a [`NodeCaller`] does so to nodes and pods. No proxy is used.
+//! A [`Destination`] defines the target of a call and the CAs to trust. A [`Caller`] sends the call
+//! over pooled connections and limits the size of the response. A [`Relay`] proxies client requests
+//! to a Service, and a [`NodeCaller`] proxies them to nodes and pods. No HTTP proxy is used.
 //!
-//! Invariants: a call reaches the host of its destination and no other; redirects are answers,
-//! they are not followed; the time and the size of an answer are bounded.
+//! Invariants: a call reaches only the host of its destination. Redirects are returned as responses
+//! and never followed. The duration and the size of a response are bounded.
 //!
-//! Must not know: what is asked, or how services are stored ([`FindEndpoint`]).
+//! Must not know: the content of requests, or how services are stored ([`FindEndpoint`]).
 
 mod body;
 mod caller;

@@ -1,6 +1,6 @@
 //! Sends requests to kubelets, and to other ports of nodes and pods.
 //!
-//! Invariant: only a kubelet's port is shown the client certificate.
+//! Invariant: the client certificate is presented only to a kubelet's port.
 
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -14,26 +14,27 @@ use super::caller::{CONNECT_TIMEOUT, HttpsClient, IDLE_MAX, pool};
 use super::line::LineMaker;
 use super::{CallBody, CallError, trust};
 
-/// What listens at an address.
+/// The kind of server that listens at an address.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Backend {
     Kubelet,
-    /// A kubelet whose certificate the user does not want checked.
+    /// A kubelet for which the user has disabled certificate verification.
     UnverifiedKubelet,
-    /// Any other program. Compat: its certificate is not checked.
+    /// Any program other than a kubelet. Compat: its certificate is not verified.
     Workload,
 }
 
-/// The connections to nodes and pods.
+/// The client for requests to nodes and pods.
 #[derive(Debug)]
 pub(crate) struct NodeCaller {
-    /// The types of a node's addresses, the preferred one first.
+    /// The node address types, in order of preference.
     pub(crate) address_types: Vec<String>,
-    /// New files give new pools, because a busy connection would outlive its certificate.
+    /// The connection pools. They are replaced when the certificate files change, because a busy
+    /// connection would otherwise outlive its certificate.
     pub(crate) pools: Arc<Reloading<NodePools>>,
 }
 
-/// The connections for each [`Backend`].
+/// One connection pool for each [`Backend`].
 #[derive(Debug)]
 pub(crate) struct NodePools {
     kubelets: HttpsClient,
@@ -42,7 +43,8 @@ pub(crate) struct NodePools {
 }
 
 impl NodeCaller {
-    /// Without a `ca`, any certificate of a kubelet is accepted. *Errors*: a file is invalid.
+    /// Creates the client. Without a `ca`, any kubelet certificate is accepted. *Errors*: a
+    /// certificate or key file is invalid.
     pub(crate) fn new(
         ca: Option<PathBuf>,
         client: Option<PairFiles>,
@@ -57,14 +59,16 @@ impl NodeCaller {
             Ok::<_, FileError>(NodePools {
                 kubelets: pool(lines(trust::config(cas, identity.clone()), timeout), IDLE_MAX),
                 unverified_kubelets: pool(lines(trust::config(None, identity), timeout), 0),
-                // None is kept: pods vanish without closing them, and others get their addresses.
+                // Keep no idle connections, because pods disappear without closing them and other
+                // pods reuse their addresses.
                 workloads: pool(lines(trust::config(None, None), CONNECT_TIMEOUT), 0),
             })
         })?;
         Ok(Self { address_types, pools })
     }
 
-    /// Sends a request to its URL, and returns the answer unread. *Errors*: no answer began.
+    /// Sends a request to its URL and returns the response with the body unread. *Errors*: no
+    /// response headers were received.
     pub(crate) async fn send(
         &self,
         backend: Backend,

@@ -1,7 +1,8 @@
-//! Passes whole HTTP requests on to the server behind a service, and returns the answer unread.
+//! Proxies HTTP requests to the server behind a Service, and returns each response with the body
+//! unread.
 //!
-//! Invariant: a connection carries one request at a time, so it can be upgraded, and a slow answer
-//! delays no other. The caller limits time and size.
+//! Invariant: a connection carries one request at a time, so the connection can be upgraded and a
+//! slow response does not delay other requests. The caller enforces the limits on time and size.
 
 use std::sync::Arc;
 
@@ -15,7 +16,7 @@ use rustls::sign::CertifiedKey;
 use super::caller::{HttpsClient, https_client};
 use super::{CallBody, CallError, FindEndpoint, ServicePort, host_and_port, trust};
 
-/// The connections to one server.
+/// The proxy client for one Service.
 #[derive(Debug)]
 pub(crate) struct Relay {
     service: ServicePort,
@@ -24,7 +25,7 @@ pub(crate) struct Relay {
     pool: Mutex<Option<RelayPool>>,
 }
 
-/// Connections, and the certificate with which they were opened.
+/// A connection pool, and the client certificate that its connections were opened with.
 #[derive(Debug)]
 struct RelayPool {
     identity: Option<Arc<CertifiedKey>>,
@@ -32,7 +33,8 @@ struct RelayPool {
 }
 
 impl Relay {
-    /// Without a `ca_bundle`, any certificate is accepted. An invalid one fails every request.
+    /// Creates the client. Without a `ca_bundle`, any server certificate is accepted. An invalid
+    /// bundle makes every request fail.
     pub(crate) fn new(
         service: ServicePort,
         ca_bundle: Option<&[u8]>,
@@ -42,7 +44,8 @@ impl Relay {
         Self { service, cas, identity, pool: Mutex::default() }
     }
 
-    /// A new certificate gets a new pool, because a busy connection would outlive the old one.
+    /// Returns the pooled client. A new client certificate gets a new pool, because a busy
+    /// connection would otherwise outlive the old certificate.
     fn client(&self) -> Result<HttpsClient, CallError> {
         let identity = self.identity.as_ref().map(|files| files.current());
         let address = |identity: &Option<Arc<CertifiedKey>>| identity.as_ref().map(Arc::as_ptr);
@@ -59,13 +62,13 @@ impl Relay {
         &self.service
     }
 
-    /// `host:port` of an endpoint. *Errors*: the service has none that is ready.
+    /// Returns the `host:port` of an endpoint. *Errors*: the service has no ready endpoint.
     pub(crate) async fn address(&self, services: &dyn FindEndpoint) -> Result<String, CallError> {
         let (host, port) = services.endpoint(&self.service).await?;
         Ok(host_and_port(&host, port))
     }
 
-    /// Sends a request to an address. *Errors*: no answer began.
+    /// Sends a request to `address`. *Errors*: no response headers were received.
     pub(crate) async fn send(
         &self,
         address: &str,

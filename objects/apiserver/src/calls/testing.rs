@@ -1,4 +1,4 @@
-//! An HTTPS server for tests, on a port of its own, with a certificate of its own.
+//! An HTTPS server for tests, with an ephemeral port and a self-signed certificate.
 
 use std::convert::Infallible;
 use std::sync::Arc;
@@ -21,26 +21,26 @@ use tokio::net::TcpListener;
 use tokio::task::JoinHandle;
 use tokio_rustls::TlsAcceptor;
 
-/// What it answers.
+/// The response that the test server sends.
 pub(crate) enum Reply {
-    /// 200 and this JSON.
+    /// Responds with 200 and this JSON.
     Json(String),
-    /// This code, and a text.
+    /// Responds with this status code and plain text.
     Code(u16, String),
-    /// To another place.
+    /// Responds with a redirect to another path.
     Redirect,
-    /// More and more.
+    /// Responds with a body that never ends.
     Endless,
-    /// Nothing.
+    /// Never responds.
     Hang,
 }
 
 type Handler = dyn Fn(&str, Bytes) -> Reply + Send + Sync;
 
-/// See the module's page.
+/// An HTTPS test server that counts its connections and requests.
 pub(crate) struct HttpsServer {
     pub(crate) port: u16,
-    /// Who signed its certificate, as PEM.
+    /// The server's self-signed certificate in PEM format, for use as a CA bundle.
     pub(crate) ca: Bytes,
     pub(crate) connections: Arc<AtomicUsize>,
     pub(crate) asked: Arc<AtomicUsize>,
@@ -54,7 +54,8 @@ impl Drop for HttpsServer {
 }
 
 impl HttpsServer {
-    /// Starts one for a name; it is given `HOST PATH?QUERY` and the body.
+    /// Starts a server with a certificate for `name`. The handler receives `HOST PATH?QUERY` and
+    /// the request body.
     pub(crate) async fn start(
         name: &str,
         answer: impl Fn(&str, Bytes) -> Reply + Send + Sync + 'static,
@@ -82,7 +83,7 @@ impl HttpsServer {
         format!("https://127.0.0.1:{}{path}", self.port)
     }
 
-    /// Ends it, and waits until its port is free.
+    /// Stops the server and waits until its port is free.
     pub(crate) async fn stop(mut self) {
         self.serving.abort();
         drop((&mut self.serving).await);

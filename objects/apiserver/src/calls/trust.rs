@@ -1,4 +1,4 @@
-//! Whom to believe: the TLS of calls.
+//! The TLS configuration of outgoing calls, including the trusted CAs.
 
 use std::sync::Arc;
 
@@ -10,9 +10,9 @@ use rustls::sign::{CertifiedKey, SingleCertAndKey};
 
 use super::CallError;
 
-/// Returns the configuration for a server that a CA of the bundle signed.
+/// Returns a configuration that trusts servers signed by a CA in the bundle.
 ///
-/// *Errors*: as [`read_bundle`].
+/// *Errors*: the same as for [`read_bundle`].
 pub(super) fn client_config(ca_bundle: &[u8]) -> Result<Arc<ClientConfig>, CallError> {
     Ok(config(Some(read_bundle(ca_bundle)?), None))
 }
@@ -36,12 +36,14 @@ pub(crate) fn config(
         Some(key) => builder.with_client_cert_resolver(Arc::new(SingleCertAndKey::from(key))),
         None => builder.with_no_client_auth(),
     };
-    // Compat: one connection per call under way, so that calls spread over endpoints.
+    // Compat: use HTTP/1.1, so that each concurrent call has its own connection and calls spread
+    // over the endpoints.
     config.alpn_protocols = vec![b"http/1.1".to_vec()];
     Arc::new(config)
 }
 
-/// Compat: a damaged block in a bundle is not trusted, and does not affect the others.
+/// Parses the certificates of a PEM bundle. Compat: a damaged block is skipped and does not affect
+/// the other blocks.
 fn certificates(bundle: &[u8]) -> Vec<CertificateDer<'static>> {
     credentials::pem::certificates(bundle).unwrap_or_else(|_| {
         let blocks = credentials::pem::blocks(bundle).flatten();
@@ -49,9 +51,9 @@ fn certificates(bundle: &[u8]) -> Vec<CertificateDer<'static>> {
     })
 }
 
-/// Returns the CAs of a bundle, or those of the machine if the bundle is empty.
+/// Returns the CAs in a bundle, or the system's CAs if the bundle is empty.
 ///
-/// *Errors*: the bundle holds no certificate.
+/// *Errors*: the bundle contains no certificate.
 pub(super) fn read_bundle(pem: &[u8]) -> Result<TrustedCertificates, CallError> {
     if pem.is_empty() {
         return Ok(TrustedCertificates::of_system());

@@ -1,6 +1,7 @@
-//! The ciphers that encrypt values, and the stored layout of their nonces.
+//! The ciphers that encrypt stored values, and the stored layout of their nonces.
 //!
-//! Compat: byte for byte kube-apiserver's `aesgcm`, `aescbc` and `secretbox`.
+//! Compat: the output format is byte for byte that of kube-apiserver's `aesgcm`, `aescbc` and
+//! `secretbox`.
 
 use aes::{Aes128, Aes192, Aes256};
 use aes_gcm::aead::consts::U12;
@@ -12,14 +13,15 @@ use cbc::{Decryptor, Encryptor};
 use crypto_secretbox::XSalsa20Poly1305;
 use rand::RngCore as _;
 
-/// What AES works on at a time. *Units*: bytes.
+/// The AES block size. *Units*: bytes.
 const BLOCK: usize = 16;
-/// Why a value cannot be opened.
+/// The reason why a value cannot be decrypted.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub(super) enum OpenError {
     #[error("the stored data was shorter than the required size")]
     TooShort,
-    /// Another key sealed it, or it was changed, or it was moved here from another place.
+    /// The value was encrypted with another key, was modified, or was moved from another storage
+    /// path.
     #[error("cipher: message authentication failed")]
     Authentication,
     #[error("the stored data is not a multiple of the block size")]
@@ -28,7 +30,7 @@ pub(super) enum OpenError {
     Padding,
 }
 
-/// A cipher that detects whether a value was changed after it was sealed.
+/// An authenticated cipher, which detects whether a value was modified after encryption.
 pub(super) trait AeadCipher: Send + Sync {
     fn seal(&self, nonce: &[u8], place: &[u8], value: &mut Vec<u8>) -> Result<(), aead::Error>;
     fn open(&self, nonce: &[u8], place: &[u8], value: &mut Vec<u8>) -> Result<(), aead::Error>;
@@ -46,12 +48,12 @@ impl<A: AeadInPlace + Send + Sync> AeadCipher for A {
 
 /// A cipher with its key.
 pub(super) enum Cipher {
-    /// AES-GCM: fast, and a value that was moved to another place is not taken. One key is good for
-    /// some billion writes.
+    /// AES-GCM, which is fast and rejects a value that was moved to another storage path. One key
+    /// is safe for a few billion writes.
     Gcm(Box<dyn AeadCipher>),
-    /// AES-CBC: not authenticated.
+    /// AES-CBC, which does not authenticate the value.
     Cbc(Vec<u8>),
-    /// XSalsa20 and Poly1305; the place does not count.
+    /// XSalsa20 with Poly1305, which does not bind the value to its storage path.
     Secretbox(Box<dyn AeadCipher>),
 }
 
@@ -66,7 +68,7 @@ impl std::fmt::Debug for Cipher {
 }
 
 impl Cipher {
-    /// AES-GCM; none for a key that is not 16, 24 or 32 bytes long.
+    /// Creates an AES-GCM cipher. Returns `None` unless the key is 16, 24 or 32 bytes long.
     pub(super) fn gcm(key: &[u8]) -> Option<Self> {
         let cipher: Box<dyn AeadCipher> = match key.len() {
             16 => Box::new(AesGcm::<Aes128, U12>::new(GenericArray::from_slice(key))),
@@ -77,18 +79,18 @@ impl Cipher {
         Some(Self::Gcm(cipher))
     }
 
-    /// AES-CBC; none for a key that is not 16, 24 or 32 bytes long.
+    /// Creates an AES-CBC cipher. Returns `None` unless the key is 16, 24 or 32 bytes long.
     pub(super) fn cbc(key: &[u8]) -> Option<Self> {
         [16, 24, 32].contains(&key.len()).then(|| Self::Cbc(key.to_vec()))
     }
 
-    /// XSalsa20 and Poly1305; none for a key that is not 32 bytes long.
+    /// Creates an XSalsa20-Poly1305 cipher. Returns `None` unless the key is 32 bytes long.
     pub(super) fn secretbox(key: &[u8]) -> Option<Self> {
         let cipher = XSalsa20Poly1305::new_from_slice(key).ok()?;
         Some(Self::Secretbox(Box::new(cipher)))
     }
 
-    /// How long the random beginning of a sealed value is. *Units*: bytes.
+    /// Returns the length of the random nonce at the start of an encrypted value. *Units*: bytes.
     fn nonce_bytes(&self) -> usize {
         match self {
             Self::Gcm(_) => 12,
@@ -97,7 +99,7 @@ impl Cipher {
         }
     }
 
-    /// Seals a value for a place, behind what `out` has already.
+    /// Encrypts a value for a storage path, and appends the nonce and the ciphertext to `out`.
     pub(super) fn seal(&self, value: &[u8], place: &str, out: &mut Vec<u8>) {
         let mut nonce = vec![0; self.nonce_bytes()];
         rand::rng().fill_bytes(&mut nonce);
@@ -119,7 +121,7 @@ impl Cipher {
         out.extend(sealed);
     }
 
-    /// Opens what was sealed for a place.
+    /// Decrypts a value that was encrypted for the given storage path.
     pub(super) fn open(&self, sealed: &[u8], place: &str) -> Result<Vec<u8>, OpenError> {
         let parts = sealed.split_at_checked(self.nonce_bytes());
         let (nonce, sealed) = parts.ok_or(OpenError::TooShort)?;

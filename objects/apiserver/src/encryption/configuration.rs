@@ -1,7 +1,7 @@
 //! Parses the encryption configuration: resources, providers and keys.
 //!
-//! Compat: `EncryptionConfiguration` of `apiserver.config.k8s.io/v1`, with kube-apiserver's words
-//! for what is wrong in it. Invariant: an error never shows a key.
+//! Compat: the `EncryptionConfiguration` of `apiserver.config.k8s.io/v1`, with kube-apiserver's
+//! validation messages. Invariant: an error message never contains a key.
 
 use std::collections::HashSet;
 use std::path::Path;
@@ -25,7 +25,7 @@ const NOT_REST: [&str; 3] =
     ["apiserveripinfo", "serviceipallocations", "servicenodeportallocations"];
 const PROVIDERS: [&str; 5] = ["kms", "aesgcm", "aescbc", "secretbox", "identity"];
 
-/// What a file says.
+/// A parsed encryption configuration file.
 pub struct EncryptionConfiguration {
     pub(super) text: String,
     pub(super) rules: Rules,
@@ -64,7 +64,7 @@ pub enum InvalidEncryption {
 }
 
 impl std::fmt::Debug for EncryptionConfiguration {
-    /// Without the text, which has the keys.
+    /// Omits the text of the file, because it contains the keys.
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.debug_struct("EncryptionConfiguration")
             .field("rules", &self.rules)
@@ -106,7 +106,7 @@ fn check_type(value: &Value) -> Result<(), InvalidEncryption> {
     Err(InvalidEncryption::Kind { kind: kind.to_owned(), version: version.to_owned() })
 }
 
-/// A member that is misspelt would leave something unsealed.
+/// Rejects unknown fields, because a misspelled field could leave data unencrypted.
 fn check_members(value: &Value, place: &str, known: &[&str]) -> Result<(), InvalidEncryption> {
     let mut members = value.as_object().into_iter().flat_map(|map| map.keys());
     match members.find(|name| !known.contains(&name.as_str())) {
@@ -138,7 +138,7 @@ fn entries(list: &At, errors: &mut FieldErrors) {
     }
 }
 
-/// No resource stands twice in a list, nor beside a `*` that covers it.
+/// Checks that no resource appears twice in a list, or together with a `*` that covers it.
 fn overlap(list: &At, errors: &mut FieldErrors) {
     let all: Vec<GroupResource> = list.items().map(|it| GroupResource::read(it.text())).collect();
     let pairs = || {
@@ -231,9 +231,9 @@ fn key(key: &At, lengths: &[usize], errors: &mut FieldErrors) {
     }
 }
 
-/// The rules of a valid configuration.
+/// Builds the encryption rules from a validated configuration.
 ///
-/// *Errors*: an entry that an earlier one masks, or an unknown field.
+/// *Errors*: an entry is masked by an earlier entry, or a field is unknown.
 fn rules(value: &Value) -> Result<Rules, InvalidEncryption> {
     let mut rules = Rules::default();
     for (at, entry) in value["resources"].as_array().into_iter().flatten().enumerate() {
@@ -283,7 +283,7 @@ fn providers(
         }
         if let Some(kms) = provider.get("kms").filter(|kms| !kms.is_null()) {
             check_members(kms, &format!("{place}[{at}].kms."), &settings::MEMBERS)?;
-            // The resources of one entry share their plugin.
+            // All resources of one entry share the same plugin client.
             let known = rules.plugins.entry(kms["name"].to_string());
             let plugin = known.or_insert_with(|| Arc::new(KmsProvider::of(kms)));
             providers.push(Provider::Kms(Arc::clone(plugin)));

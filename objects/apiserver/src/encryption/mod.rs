@@ -1,12 +1,13 @@
-//! Encryption at rest: objects are sealed on their way into the store and opened on their way out.
+//! Encryption at rest: objects are encrypted when they are written to the store and decrypted when
+//! they are read.
 //!
-//! kube-apiserver's `EncryptionConfiguration` selects resources, providers and keys. With the same
-//! file, each of the two servers reads what the other wrote.
+//! kube-apiserver's `EncryptionConfiguration` selects the resources, providers and keys. Given the
+//! same file, Engram and kube-apiserver can read each other's data.
 //!
-//! Invariants: without the encryption keys, the store reveals only storage keys, sizes and times; a
-//! value that cannot be decrypted is an error, never an absent object.
+//! Invariants: without the encryption keys, the store reveals only storage keys, sizes and times. A
+//! value that cannot be decrypted is an error and is never treated as a missing object.
 //!
-//! Must not know: what the objects say.
+//! Must not know: the content of objects.
 
 mod cipher;
 mod configuration;

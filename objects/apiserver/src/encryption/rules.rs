@@ -1,4 +1,5 @@
-//! Which provider seals the objects of a resource, and which ones open them.
+//! Selects the provider that encrypts the objects of a resource, and the providers that may decrypt
+//! them.
 
 use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
@@ -7,17 +8,17 @@ use super::cipher::{Cipher, OpenError};
 use super::kms::{KmsError, KmsProvider};
 use crate::status::aggregated;
 
-/// What values begin with that a provider sealed.
+/// The prefix of every encrypted value.
 const SEALED: &[u8] = b"k8s:enc:";
 
-/// A provider with one key, or none that seals.
+/// An encryption provider: a cipher with one key, a KMS plugin, or the identity.
 #[derive(Debug)]
 pub(super) enum Provider {
-    /// Values stand as they are.
+    /// Values are stored unencrypted.
     Identity,
-    /// Values are sealed, and begin with `mark`.
+    /// Values are encrypted with a local key and start with the given prefix.
     Sealing { mark: String, cipher: Cipher },
-    /// Values are sealed with keys that a key management service protects.
+    /// Values are encrypted with keys that a key management service protects.
     Kms(Arc<KmsProvider>),
 }
 
@@ -38,12 +39,12 @@ pub(super) enum DecryptError {
 }
 
 impl Provider {
-    /// `kind` is `aesgcm`, `aescbc` or `secretbox`.
+    /// Creates a provider with a local key. `kind` is `aesgcm`, `aescbc` or `secretbox`.
     pub(super) fn sealing(kind: &str, key_name: &str, cipher: Cipher) -> Self {
         Self::Sealing { mark: format!("k8s:enc:{kind}:v1:{key_name}:"), cipher }
     }
 
-    /// Decrypts a stored value; `None` if another provider wrote it.
+    /// Decrypts a stored value. Returns `None` if another provider wrote the value.
     async fn open(
         &self,
         stored: &[u8],
@@ -65,7 +66,7 @@ impl Provider {
     }
 }
 
-/// A resource without its version. `*` stands for all.
+/// An API group and resource, without a version. `*` matches everything.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub(super) struct GroupResource {
     pub(super) group: String,
@@ -73,7 +74,7 @@ pub(super) struct GroupResource {
 }
 
 impl GroupResource {
-    /// As it is written: `secrets`, `deployments.apps`, `*.apps`, `*.`, `*.*`.
+    /// Parses a name such as `secrets`, `deployments.apps`, `*.apps`, `*.` or `*.*`.
     pub(super) fn read(text: &str) -> Self {
         let (resource, group) = text.split_once('.').unwrap_or((text, ""));
         GroupResource { group: group.to_owned(), resource: resource.to_owned() }
@@ -84,26 +85,27 @@ impl GroupResource {
     }
 }
 
-/// The providers for each resource.
+/// The encryption providers for each resource.
 #[derive(Debug, Default)]
 pub(super) struct Rules {
-    /// The first of the providers seals; all of them open.
+    /// The providers of each resource. The first provider encrypts, and all providers are tried for
+    /// decryption.
     pub(super) providers: HashMap<GroupResource, Vec<Provider>>,
-    /// The providers that have a plugin, by their names.
+    /// The KMS providers, by name.
     pub(super) plugins: BTreeMap<String, Arc<KmsProvider>>,
 }
 
-/// A value that was opened.
+/// A decrypted value.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) struct DecryptedValue {
     pub(super) value: Vec<u8>,
-    /// Whether another provider or key than the first sealed it: the next write seals it again,
-    /// also when it changes nothing.
+    /// Whether the value was encrypted by a provider or key other than the first. If so, the next
+    /// write encrypts the value again even if nothing changed.
     pub(super) is_stale: bool,
 }
 
 impl Rules {
-    /// The providers of a resource; empty if no rule names it.
+    /// Returns the providers for a resource, or an empty list if no rule matches.
     fn of(&self, resource: &GroupResource) -> &[Provider] {
         let of_group = GroupResource::all_of(&resource.group);
         let of_all = GroupResource::all_of("*");
@@ -119,12 +121,13 @@ impl Rules {
         }
     }
 
-    /// What is wrong with the KMS plugins, if something is.
+    /// Returns the combined errors of all unhealthy KMS plugins, if any.
     pub(super) fn fault(&self) -> Option<String> {
         aggregated(self.plugins.values().filter_map(|plugin| plugin.fault()))
     }
 
-    /// What is stored for a value; none if that is the value itself.
+    /// Encrypts a value and returns the bytes to store, or `None` if the value is stored
+    /// unencrypted.
     ///
     /// *Errors*: a KMS provider has no valid key.
     pub(super) fn seal(
@@ -145,9 +148,9 @@ impl Rules {
         }
     }
 
-    /// The value that is stored.
+    /// Decrypts a stored value.
     ///
-    /// *Errors*: no provider can open it; in kube-apiserver's words.
+    /// *Errors*: no provider can decrypt the value. The message is worded as in kube-apiserver.
     pub(super) async fn open(
         &self,
         resource: &GroupResource,
@@ -164,7 +167,7 @@ impl Rules {
                 Some(Ok(opened)) => {
                     return Ok(DecryptedValue { is_stale: opened.is_stale || at != 0, ..opened });
                 }
-                // Another key may have the same name.
+                // Keep trying, because another key may have the same name.
                 Some(Err(fault)) => faults.push(fault),
                 None => {}
             }

@@ -1,6 +1,6 @@
-//! A storage whose values are sealed.
+//! A storage wrapper that encrypts values.
 //!
-//! Must not know: which storage is under it, nor where its rules come from.
+//! Must not know: the underlying storage, or where the encryption rules come from.
 
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -18,31 +18,35 @@ use crate::storage::{
     StorageError, StorageWatch, StoredValue, WatchFrom, WriteOutcome,
 };
 
-/// How often the file of a storage that follows it is looked at.
+/// The interval at which the configuration file is checked for changes.
 const LOOK_AGAIN: Duration = Duration::from_secs(2);
 
-/// Where the objects of a resource are stored, when the path does not say it.
+/// Maps a key prefix to its resource, for resources whose prefix does not reveal the group and
+/// name.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct StoreFolder {
-    /// As `/minions/`.
+    /// The key prefix, such as `/minions/`.
     pub folder: String,
-    /// The group that they are stored as, empty for core.
+    /// The API group in which the objects are stored. Empty for the core group.
     pub group: String,
-    /// The resource's name in paths.
+    /// The plural name of the resource.
     pub resource: String,
 }
 
-/// See the module's page. Clones share their rules.
+/// A storage that encrypts values on write and decrypts them on read. Clones share the encryption
+/// rules.
 #[derive(Clone)]
 pub struct EncryptedStorage {
     inner: Arc<dyn Storage>,
     seals: Seals,
 }
 
-/// What seals and opens the values of a store.
+/// The encryption rules and key layout that are needed to encrypt and decrypt the values of a
+/// store.
 #[derive(Clone)]
 struct Seals {
-    /// What all keys begin with in the store, as `/registry`: a value is sealed for its whole path.
+    /// The prefix of all keys in the store, such as `/registry`. Encryption binds a value to its
+    /// full key, including this prefix.
     prefix: String,
     folders: Arc<Vec<StoreFolder>>,
     rules: Arc<ArcSwap<EncryptionConfiguration>>,
@@ -57,7 +61,8 @@ impl std::fmt::Debug for EncryptedStorage {
 }
 
 impl Seals {
-    /// Custom resources are stored under their group and name; all others are in the table.
+    /// Returns the resource that a key belongs to. Custom resources are stored under their group
+    /// and name, and all other resources are listed in `folders`.
     fn resource(&self, key: &str) -> GroupResource {
         if let Some(known) = self.folders.iter().find(|it| key.starts_with(&it.folder)) {
             return GroupResource { group: known.group.clone(), resource: known.resource.clone() };
@@ -84,7 +89,7 @@ impl Seals {
         self.rules.load_full().rules.open(&self.resource(key), value, &self.path(key)).await
     }
 
-    /// Opens a value in its place, and returns whether it is stale.
+    /// Decrypts a value in place, and returns whether the value is stale.
     async fn open(&self, key: &str, value: &mut Bytes) -> Result<bool, StorageError> {
         let opened = self.try_open(key, value).await;
         let opened = opened
@@ -93,7 +98,8 @@ impl Seals {
         Ok(opened.is_stale)
     }
 
-    /// Opens one of many values in its place. A failure must not hide the others, so it is marked.
+    /// Decrypts one value of a batch in place. A failure must not hide the other values, so the
+    /// value is marked as undecryptable instead.
     async fn open_or_mark(&self, key: &str, value: &mut Bytes) {
         *value = match self.try_open(key, value).await {
             Ok(opened) => opened.value.into(),
@@ -126,7 +132,7 @@ impl Seals {
 }
 
 impl EncryptedStorage {
-    /// Over a storage whose keys begin with `prefix` in the store.
+    /// Wraps a storage whose keys start with `prefix` in the store.
     #[must_use]
     pub fn new(
         inner: Arc<dyn Storage>,
@@ -143,26 +149,26 @@ impl EncryptedStorage {
         EncryptedStorage { inner, seals }
     }
 
-    /// Connects to the KMS plugins of its configuration, and returns whether there are any. One
-    /// that does not answer is asked again.
+    /// Connects to the configured KMS plugins, and returns whether there are any. A plugin that
+    /// does not respond is retried in the background.
     pub async fn start(&self) -> bool {
         let configuration = self.seals.rules.load_full();
         configuration.rules.start().await;
         !configuration.rules.plugins.is_empty()
     }
 
-    /// What is wrong with its KMS plugins, if something is.
+    /// Returns the combined errors of all unhealthy KMS plugins, if any.
     pub(crate) fn plugin_fault(&self) -> Option<String> {
         self.seals.rules.load().rules.fault()
     }
 
-    /// Seals and opens by other rules from now on.
+    /// Replaces the encryption configuration.
     pub(crate) fn change(&self, configuration: EncryptionConfiguration) {
         self.seals.rules.store(Arc::new(configuration));
     }
 
-    /// Follows the file of its configuration. One that is not valid changes nothing; one with
-    /// KMS plugins counts once they are healthy.
+    /// Reloads the configuration file whenever it changes. An invalid file is ignored, and a file
+    /// with KMS plugins takes effect once those plugins are healthy.
     pub async fn follow(self, path: PathBuf) {
         let mut known = self.seals.rules.load().text.clone();
         loop {

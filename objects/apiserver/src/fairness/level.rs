@@ -1,6 +1,6 @@
-//! The seats of one priority level, and the tickets of the requests that hold or await them.
+//! The seats of one priority level, and the tickets of the requests that hold or wait for seats.
 //!
-//! Invariant: dropping a ticket gives back its seats or its place, whenever that happens.
+//! Invariant: dropping a ticket at any time releases its seats or its position in the queue.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -14,27 +14,28 @@ use super::queues::{FairQueues, QueuePlace};
 use super::shares::LevelSettings;
 use crate::access::action::Action;
 
-/// See the module's page.
+/// A priority level: a concurrency limit, measured in seats, with queues for waiting requests.
 #[derive(Debug)]
 pub(super) struct PriorityLevel {
     pub(super) name: String,
     state: Mutex<LevelState>,
 }
 
-/// Numbers are seats.
+/// The mutable state of a priority level. All numbers count seats.
 #[derive(Debug, Default)]
 struct LevelState {
     settings: LevelSettings,
-    /// With what is borrowed, and without what is lent.
+    /// The current limit, including borrowed seats and excluding lent seats.
     limit: u64,
     taken: u64,
-    /// The most that were wanted at one time, lately.
+    /// The recent peak of the number of seats in use or requested.
     demand: u64,
     queues: FairQueues,
 }
 
 impl LevelState {
-    /// Whether a request of so many seats may start. One alone always may, however wide.
+    /// Returns a predicate for whether a request with a given number of seats may start. A request
+    /// may always start if nothing else is running, however many seats it needs.
     fn fits(&self) -> impl Fn(u64) -> bool + use<> {
         let is_open = self.settings.is_exempt || self.taken == 0;
         let free = self.limit.saturating_sub(self.taken);
@@ -67,13 +68,13 @@ impl PriorityLevel {
         state.dispatch();
     }
 
-    /// The settings and the current limit.
+    /// Returns the settings and the current limit.
     pub(super) fn limits(&self) -> (LevelSettings, u64) {
         let state = self.state.lock();
         (state.settings, state.limit)
     }
 
-    /// The settings and the demand, which then fades by a tenth.
+    /// Returns the settings and the peak demand, and then decays that demand by a tenth.
     pub(super) fn take_demand(&self) -> (LevelSettings, u64) {
         let mut state = self.state.lock();
         let demand = state.demand;
@@ -82,19 +83,22 @@ impl PriorityLevel {
     }
 }
 
-/// A request that runs, or waits to.
+/// A request that is running or waiting to run.
 #[derive(Debug)]
 pub(crate) struct Ticket<'a> {
     class: &'a RequestClass,
     seats: u64,
-    /// Its place, and since when it waits or runs; `None` if it never waited.
+    /// The request's queue position, and the time at which it started waiting or running. `None` if
+    /// the request never waited.
     queued: Option<(QueuePlace, Instant)>,
-    /// What it is counted as if it ends now; none once it runs.
+    /// The rejection reason to record if the request ends while waiting. `None` once the request is
+    /// running.
     rejection: Option<RejectReason>,
 }
 
 impl RequestClass {
-    /// Takes seats for a request, and waits for them for so long. None if the request is refused.
+    /// Acquires seats for a request, waiting at most for the given timeout. Returns `None` if the
+    /// request is rejected.
     pub(crate) async fn admit(
         &self,
         action: &Action<'_>,

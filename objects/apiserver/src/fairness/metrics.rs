@@ -1,4 +1,5 @@
-//! Metrics of priority and fairness. Compat: names and labels are kube-apiserver's.
+//! The metrics of API Priority and Fairness. Compat: the names and labels are those of
+//! kube-apiserver.
 
 use std::collections::HashSet;
 use std::time::Duration;
@@ -8,10 +9,10 @@ use schema::types::Name;
 use super::{Fairness, FlowTable};
 use crate::metrics::{Family, Histogram, IntCounter, IntGauge, MetricFamily};
 
-/// Upper bounds of the buckets of waiting times, in seconds.
+/// The upper bounds of the wait time histogram buckets, in seconds.
 const WAIT_BOUNDS: [f64; 13] = [0., 0.005, 0.02, 0.05, 0.1, 0.2, 0.5, 1., 2., 5., 10., 15., 30.];
 
-/// Why a request did not run.
+/// The reason why a request was rejected.
 #[derive(Debug, Clone, Copy)]
 pub(super) enum RejectReason {
     ConcurrencyLimit,
@@ -20,7 +21,7 @@ pub(super) enum RejectReason {
     Cancellation,
 }
 
-/// The labels of the reasons, in their order.
+/// The metric labels of the rejection reasons, in the order of the enum variants.
 const REASONS: [&str; 4] = ["concurrency-limit", "queue-full", "time-out", "cancelled"];
 
 /// The metrics of all schemas. The first two labels of each are the schema and its level.
@@ -34,7 +35,7 @@ pub(super) struct FlowMetrics {
     waits: Family<Histogram, 3>,
 }
 
-/// The counters of one schema.
+/// The counters of one flow schema.
 #[derive(Debug)]
 pub(super) struct FlowCounters {
     waiting: IntGauge,
@@ -121,7 +122,7 @@ impl FlowCounters {
 }
 
 impl Fairness {
-    /// Its part of `/metrics`.
+    /// Returns the Priority and Fairness section of `/metrics`.
     pub(crate) fn metrics(&self) -> Vec<MetricFamily> {
         let limits = [
             ("nominal_limit_seats", "Seats of a level by its shares."),

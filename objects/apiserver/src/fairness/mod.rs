@@ -1,10 +1,12 @@
-//! Priority and fairness: which requests run now, which wait, and which are refused.
+//! API Priority and Fairness, which decides whether a request runs immediately, waits, or is
+//! rejected.
 //!
-//! The first schema whose `rules` match a request sends it to a `level`. A level has seats, which
-//! `shares` divides among all levels, and `queues` for requests that find none.
+//! The first flow schema whose `rules` match a request assigns the request to a priority `level`.
+//! Each level has seats, which `shares` divides among the levels, and `queues` for requests that
+//! find no free seat.
 //!
-//! Invariants: a request that finds a seat takes one short lock and allocates nothing; a change of
-//! the configuration keeps the requests that run or wait. *Source*: KEP-1040.
+//! Invariants: a request that finds a free seat takes one short lock and allocates nothing. A
+//! configuration change does not affect requests that are running or waiting. *Source*: KEP-1040.
 //!
 //! Must not know: how the configuration is stored; what a request does.
 
@@ -33,24 +35,26 @@ use self::shares::LevelSettings;
 use crate::access::action::Action;
 use crate::tables::read::{integer, text};
 
-/// The schema of requests that no other one matches.
+/// The name of the flow schema for requests that match no other schema.
 pub(crate) const CATCH_ALL: &str = "catch-all";
 
-/// A schema and its level: how one class of requests is treated.
+/// A flow schema with its priority level, which together define how one class of requests is
+/// handled.
 #[derive(Debug)]
 pub(crate) struct RequestClass {
     name: String,
     rules: Vec<FlowRule>,
-    /// `ByUser`, `ByNamespace`, or empty when all its requests are one flow.
+    /// The flow distinguisher method: `ByUser`, `ByNamespace`, or empty if all requests of the
+    /// schema form one flow.
     distinguisher: String,
     level: Arc<PriorityLevel>,
     counters: FlowCounters,
-    /// The uids of the schema and of the level, for the headers of the answer.
+    /// The UIDs of the flow schema and of the priority level, for the response headers.
     pub(crate) uids: [HeaderValue; 2],
 }
 
 impl RequestClass {
-    /// The number of the flow that a request belongs to.
+    /// Returns the hash that identifies the flow of a request.
     fn flow(&self, action: &Action<'_>) -> u64 {
         let within = match self.distinguisher.as_str() {
             "ByUser" => action.user.name.as_str(),
@@ -65,15 +69,15 @@ impl RequestClass {
 
 #[derive(Debug, Default)]
 struct FlowTable {
-    /// In the order in which they are tried.
+    /// The request classes, in matching order.
     classes: Vec<Arc<RequestClass>>,
     levels: BTreeMap<String, Arc<PriorityLevel>>,
 }
 
-/// See the module's page.
+/// The flow control state of a server: its flow schemas and priority levels.
 #[derive(Debug)]
 pub(crate) struct Fairness {
-    /// Of the whole server.
+    /// The total number of seats on the server.
     seats: u64,
     table: ArcSwap<FlowTable>,
     metrics: FlowMetrics,
@@ -88,14 +92,15 @@ impl Fairness {
         }
     }
 
-    /// The class of a request; none until something is configured.
+    /// Returns the class of a request, or `None` if flow control has not been configured yet.
     pub(crate) fn classify(&self, action: &Action<'_>) -> Option<Arc<RequestClass>> {
         let classes = &self.table.load().classes;
         let found = classes.iter().find(|class| class.rules.iter().any(|it| it.matches(action)));
         found.or_else(|| classes.iter().find(|class| class.name == CATCH_ALL)).cloned()
     }
 
-    /// Takes these objects in place of those before. A schema without its level is left out.
+    /// Replaces the configuration with these flow schemas and priority levels. A schema whose
+    /// priority level does not exist is ignored.
     pub(crate) fn configure(
         &self,
         schemas: &BTreeMap<String, Arc<Value>>,
@@ -127,7 +132,8 @@ impl Fairness {
         self.table.store(Arc::new(new));
     }
 
-    /// Moves seats from levels that did not need them since the last call to levels that did.
+    /// Moves seats from priority levels that have not needed them since the last call to levels
+    /// that have.
     pub(crate) fn rebalance(&self) {
         let levels = &self.table.load_full().levels;
         let demands: Vec<_> = levels.values().map(|level| level.take_demand()).collect();

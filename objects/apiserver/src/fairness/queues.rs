@@ -1,10 +1,11 @@
-//! The queues of one level.
+//! The queues of one priority level.
 //!
-//! Each flow may use a few of them, its hand, and joins the shortest: a flow that floods its own
-//! hand seldom covers all of another's (shuffle sharding). The queue that has had the least service
-//! goes next (start-time fair queuing). Service is counted in seats times microseconds.
+//! Each flow may use a few queues, called its hand, and joins the shortest of them. A flow that
+//! floods its own hand therefore rarely blocks all queues of another flow (shuffle sharding). The
+//! queue that has received the least service is dispatched next (start-time fair queuing). Service
+//! is measured in seats times microseconds.
 //!
-//! Invariant: only queues with a request that waits or runs take memory.
+//! Invariant: only queues with a waiting or running request use memory.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::hash::{DefaultHasher, Hasher as _};
@@ -13,12 +14,13 @@ use std::time::Duration;
 use schema::Value;
 use tokio::sync::oneshot;
 
-/// What a request is charged for each seat until its real time is known.
+/// The estimated duration that a request is charged per seat until its actual duration is known.
 const GUESS_MICROS: u64 = 3000;
-/// Above what validation allows; for objects that were stored without it.
+/// The maximum hand size. It is above the limit of validation, and guards against objects that were
+/// stored without validation.
 const HAND_MAX: u64 = 64;
 
-/// The numbers of a level's queues.
+/// The queuing configuration of a priority level.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) struct QueueShape {
     count: u64,
@@ -34,7 +36,7 @@ impl QueueShape {
         Some(Self { count, hand, length_max: number("queueLengthLimit")? })
     }
 
-    /// The queues of a flow: always the same, and all different.
+    /// Returns the hand of a flow: a deterministic set of distinct queues.
     fn hand_of(self, flow: u64) -> Vec<u64> {
         let (mut hand, mut hasher) = (Vec::new(), DefaultHasher::new());
         while (hand.len() as u64) < self.hand {
@@ -48,7 +50,7 @@ impl QueueShape {
     }
 }
 
-/// Names a request that joined a queue.
+/// The position of a request in a queue.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct QueuePlace {
     queue: u64,
@@ -59,7 +61,7 @@ pub(super) struct QueuePlace {
 struct QueuedRequest {
     arrival: u64,
     seats: u64,
-    /// Dropping it wakes the request.
+    /// A sender that wakes the request when it is dropped.
     _turn: oneshot::Sender<()>,
 }
 
@@ -70,18 +72,20 @@ struct FlowQueue {
     service: u64,
 }
 
-/// See the module's page.
+/// The shuffle-sharded fair queues of one priority level.
 #[derive(Debug, Default)]
 pub(super) struct FairQueues {
     queues: BTreeMap<u64, FlowQueue>,
-    /// The service of the queue that went last. An idle queue begins here: it saves up nothing.
+    /// The service of the most recently dispatched queue. An idle queue restarts from this value,
+    /// so it cannot accumulate credit.
     service: u64,
     arrivals: u64,
     pub(super) waiting_seats: u64,
 }
 
 impl FairQueues {
-    /// Adds a request; the receiver ends when it is its turn. None if all its queues are full.
+    /// Enqueues a request and returns a receiver that completes when the request may run. Returns
+    /// `None` if all queues of the flow are full.
     pub(super) fn join(
         &mut self,
         shape: QueueShape,
@@ -104,7 +108,8 @@ impl FairQueues {
         Some((QueuePlace { queue: number, arrival }, turn))
     }
 
-    /// Wakes the next request if its seats fit, and returns them. No request overtakes a wide one.
+    /// Wakes the next request if its seats fit, and returns the number of those seats. No request
+    /// overtakes a wide request that does not fit yet.
     pub(super) fn start_next(&mut self, fits: impl Fn(u64) -> bool) -> Option<u64> {
         let busy = self.queues.values_mut().filter(|queue| !queue.waiting.is_empty());
         let queue = busy.min_by_key(|queue| (queue.service, queue.waiting[0].arrival))?;
@@ -116,7 +121,8 @@ impl FairQueues {
         Some(seats)
     }
 
-    /// Takes a request out that ended or gave up. Returns whether it had got its seats.
+    /// Removes a request that has finished or stopped waiting. Returns whether the request had been
+    /// given its seats.
     pub(super) fn leave(&mut self, place: QueuePlace, seats: u64, ran: Duration) -> bool {
         let Some(queue) = self.queues.get_mut(&place.queue) else { return false };
         let found = queue.waiting.binary_search_by_key(&place.arrival, |request| request.arrival);

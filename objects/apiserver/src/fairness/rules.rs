@@ -1,11 +1,12 @@
-//! Which requests a schema matches.
+//! Matches requests against the rules of a flow schema.
 
 use serde::Deserialize;
 
 use crate::access::action::{ActedOn, Action, ActionObject};
 use crate::access::user::{SERVICE_ACCOUNT, User};
 
-/// Matches a request if one of its subjects and one of its rules do.
+/// A rule of a flow schema. It matches a request if one of its subjects and one of its resource or
+/// non-resource rules match.
 #[derive(Debug, Default, Deserialize)]
 #[serde(default, rename_all = "camelCase")]
 pub(super) struct FlowRule {
@@ -35,7 +36,7 @@ struct RequestPattern {
     verbs: Vec<String>,
     api_groups: Vec<String>,
     resources: Vec<String>,
-    /// An empty list is stored as null.
+    /// The namespaces to match. The field is optional because an empty list is stored as null.
     namespaces: Option<Vec<String>>,
     cluster_scope: bool,
     #[serde(rename = "nonResourceURLs")]
@@ -80,7 +81,8 @@ impl RequestPattern {
         in_scope && contains(&self.api_groups, objects.group) && self.resources.iter().any(is_asked)
     }
 
-    /// Compat: a path matches everything under it too, with or without `/*`.
+    /// Returns whether a non-resource path matches. Compat: a pattern also matches everything below
+    /// it, with or without `/*`.
     fn has_path(&self, path: &str) -> bool {
         self.paths.iter().any(|pattern| {
             let rest = path.strip_prefix(pattern.trim_end_matches(['*', '/']));

@@ -1,4 +1,4 @@
-//! Seats, queues and lending, on a paused clock.
+//! Tests of seats, queues and lending, using a paused clock.
 
 use std::time::Duration;
 
@@ -13,7 +13,8 @@ use crate::access::user::User;
 
 const PATIENCE: Duration = Duration::from_secs(15);
 
-/// Two equal levels, `a` and `b`, for the paths `/a` and `/b`; each lends half of its seats.
+/// Configures two equal priority levels, `a` and `b`, for the paths `/a` and `/b`. Each level may
+/// lend half of its seats.
 fn configure(fairness: &Fairness) {
     let queuing = json!({"queues": 64, "handSize": 2, "queueLengthLimit": 10});
     let limited = json!({"nominalConcurrencyShares": 1, "lendablePercent": 50,
@@ -36,7 +37,8 @@ fn with_seats(of_each_level: usize) -> Fairness {
     fairness
 }
 
-/// A request that runs for a second. Returns the seconds that it waited; `None` if it was refused.
+/// Runs a request that takes one second. Returns the number of seconds that the request waited, or
+/// `None` if it was rejected.
 async fn request(fairness: &Fairness, user: &str, path: &str, seats: u64) -> Option<u64> {
     let (user, since) = (User::named(user, "any"), Instant::now());
     let action = Action { user: &user, verb: "get", object: ActionObject::Page(path) };

@@ -1,7 +1,7 @@
-//! Server-side apply: the patch is a whole or partial object.
+//! Server-side apply, in which the patch is a complete or partial object.
 //!
-//! Invariant: a missing object is created; otherwise this is an update, retried after concurrent
-//! writes.
+//! Invariant: a missing object is created. Otherwise the apply is an update, which is retried after
+//! concurrent writes.
 
 use schema::Value;
 use schema::decode::{self, DecodedDocument, Limits, type_name};
@@ -20,17 +20,17 @@ use super::strict;
 use super::update::{UpdatePart, UpdateSpec};
 use crate::status::Status;
 
-/// An apply as read.
+/// A parsed server-side apply request.
 struct Application<'a> {
     body: BodyType<'a>,
     applied: ApplyConfiguration,
-    /// Keys that came twice.
+    /// The findings about duplicate keys in the patch.
     duplicates: Vec<String>,
     mode: FieldValidation,
 }
 
 impl Registry {
-    /// Applies an object through the resource or one of its parts.
+    /// Applies a patch to an object, through the main resource or a subresource.
     pub(crate) async fn apply(
         &self,
         context: &RequestContext,
@@ -63,7 +63,7 @@ impl Registry {
         self.changed_answer(&target.resource, changed)
     }
 
-    /// Applies the scale of an object.
+    /// Applies a patch to the `scale` subresource of an object.
     pub(crate) async fn apply_scale(
         &self,
         context: &RequestContext,
@@ -121,7 +121,8 @@ fn read(bytes: &[u8]) -> Result<DecodedDocument, Status> {
 }
 
 impl Application<'_> {
-    /// The object must name its type, and that must match the path.
+    /// Checks that the applied object states its `apiVersion` and `kind`, and that they match the
+    /// path.
     fn check_type(&self) -> Result<(), Status> {
         let text = |name: &str| self.applied.value[name].as_str().unwrap_or_default();
         let (group, version) =
@@ -134,7 +135,8 @@ impl Application<'_> {
         Err(Status::bad_request(format!("invalid object type: {said}")))
     }
 
-    /// Warnings about duplicate keys, or an error if the request is strict.
+    /// Returns warnings about duplicate keys, or an error if the request uses strict field
+    /// validation.
     fn judge(&self) -> Result<Vec<String>, Status> {
         match self.mode {
             FieldValidation::Strict if !self.duplicates.is_empty() => {
@@ -150,7 +152,7 @@ impl Application<'_> {
     }
 }
 
-/// An object that is not there has no uid.
+/// Rejects an apply that specifies a UID for an object that does not exist.
 fn check_uid(target: &Target, new: &Value, current: Option<&Current>) -> Result<(), Status> {
     let uid = object::text(new, "uid");
     if current.is_some() || uid.is_empty() {

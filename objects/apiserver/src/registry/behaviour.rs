@@ -1,8 +1,8 @@
-//! What a kind does that needs more than the written object: other objects, addresses, subresources
-//! of its own.
+//! Kind-specific logic that needs more than the written object, such as other objects, address
+//! allocation or custom subresources.
 //!
-//! Invariant: what is left out is the generic behaviour. What only looks at the written object is a
-//! hook ([`super::kind::Hooks`]).
+//! Invariant: a method that a kind does not override has the generic behaviour. Logic that needs
+//! only the written object belongs in a hook ([`super::kind::Hooks`]).
 
 use async_trait::async_trait;
 use schema::Value;
@@ -14,12 +14,12 @@ use super::serving::Registry;
 use crate::cache::ListPage;
 use crate::status::Status;
 
-/// The behaviour of one kind.
+/// The kind-specific logic that needs access to the registry.
 #[async_trait]
 pub trait Behaviour: Send + Sync {
-    /// Fills in a new object, or one that replaces the old one, before it is prepared.
+    /// Mutates an object on create or update, before the object is prepared for storage.
     ///
-    /// *Errors*: 403, when other objects forbid it.
+    /// *Errors*: 403 if other objects forbid the write.
     async fn admit(
         &self,
         _registry: &Registry,
@@ -31,7 +31,8 @@ pub trait Behaviour: Send + Sync {
         Ok(())
     }
 
-    /// The same for a change through a subresource: `status`, or one of the kind's own parts.
+    /// Mutates an object that is updated through `status` or a kind-specific subresource, before
+    /// the object is prepared for storage.
     async fn admit_part(
         &self,
         _registry: &Registry,
@@ -43,9 +44,10 @@ pub trait Behaviour: Send + Sync {
         Ok(())
     }
 
-    /// Refuses an object that is valid by itself, or a part that a subresource of its kind changes.
+    /// Runs further checks on an object that has passed validation, including on updates through a
+    /// kind-specific subresource.
     ///
-    /// *Errors*: 403, when other objects or missing rights forbid it.
+    /// *Errors*: 403 if other objects or missing permissions forbid the write.
     async fn check(
         &self,
         _registry: &Registry,
@@ -57,9 +59,9 @@ pub trait Behaviour: Send + Sync {
         Ok(())
     }
 
-    /// Refuses a status that is valid by itself.
+    /// Runs further checks on a status update that has passed validation.
     ///
-    /// *Errors*: 422, when the time or missing rights forbid it.
+    /// *Errors*: 422 if the current time or missing permissions forbid the update.
     async fn check_status(
         &self,
         _registry: &Registry,
@@ -71,10 +73,10 @@ pub trait Behaviour: Send + Sync {
         Ok(())
     }
 
-    /// Takes what the object needs and the old one does not have, such as addresses, and writes it
-    /// into the object.
+    /// Allocates the resources, such as addresses, that the new object needs and the old object
+    /// does not hold, and records them in the new object.
     ///
-    /// *Errors*: nothing is taken then.
+    /// *Errors*: nothing stays allocated after an error.
     async fn reserve(
         &self,
         _registry: &Registry,
@@ -86,10 +88,10 @@ pub trait Behaviour: Send + Sync {
         Ok(())
     }
 
-    /// Gives back what `gone` has and the object that stays does not.
+    /// Releases the allocations that `gone` holds and the remaining object does not.
     async fn release(&self, _registry: &Registry, _gone: &Value, _stays: Option<&Value>) {}
 
-    /// A GET of one object.
+    /// Handles a GET of one object.
     async fn get(
         &self,
         registry: &Registry,
@@ -99,7 +101,7 @@ pub trait Behaviour: Send + Sync {
         registry.get_object(target, options).await
     }
 
-    /// A GET of the collection.
+    /// Handles a GET of the collection.
     async fn list(
         &self,
         registry: &Registry,
@@ -109,7 +111,7 @@ pub trait Behaviour: Send + Sync {
         registry.list_objects(target, options).await
     }
 
-    /// A POST to the resource or to a subresource.
+    /// Handles a POST to the resource or to a subresource.
     async fn create(
         &self,
         registry: &Registry,
@@ -119,7 +121,7 @@ pub trait Behaviour: Send + Sync {
     }
 }
 
-/// The generic behaviour.
+/// The default behaviour, for kinds without special logic.
 pub(crate) struct Generic;
 
 #[async_trait]

@@ -1,8 +1,9 @@
-//! What is served at one moment: every row, found by its path.
+//! A snapshot of all served resources, indexed by group, version and name.
 //!
-//! Invariants: a catalogue never changes; a request keeps the one it began with. Built-in rows over
-//! one folder of the storage share one cache. Built-in resources come first, then others by group,
-//! version and name. Must not know: storage, nor how discovery presents them.
+//! Invariants: a catalogue is immutable, and a request keeps the catalogue that it started with.
+//! Built-in resources with the same storage prefix share one cache. Built-in resources come first,
+//! followed by the others ordered by group, version and name. Must not know: storage, or how
+//! discovery presents resources.
 
 use std::cmp::Reverse;
 use std::collections::{HashMap, HashSet};
@@ -15,21 +16,21 @@ use super::custom::CustomResource;
 use super::kind::Kinds;
 use super::served_resource::{CacheSlot, ResourceOrigin, ServedResource};
 
-/// See the module's page.
+/// An immutable snapshot of the resources that the server serves.
 #[derive(Debug, Default)]
 pub struct Catalogue {
     rows: Vec<Arc<ServedResource>>,
-    /// The same and the versions of custom resources that are not served, sorted by [`name_of`].
+    /// The served resources plus the unserved versions of custom resources, sorted by [`name_of`].
     by_name: Vec<Arc<ServedResource>>,
 }
 
-/// A path that something else has already.
+/// The error for a resource path that is already in use.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("{0} is served already")]
 pub struct PathTaken(pub String);
 
 impl Catalogue {
-    /// With these rows in place of the served ones.
+    /// Returns a copy of the catalogue in which the given resources replace the served resources.
     fn serving(&self, rows: Vec<Arc<ServedResource>>) -> Self {
         let mut by_name = rows.clone();
         by_name.extend(self.by_name.iter().filter(|row| !is_served(row)).cloned());
@@ -37,16 +38,17 @@ impl Catalogue {
         Self { rows, by_name }
     }
 
-    /// The resources of a schema alone.
+    /// Builds a catalogue with only the resources of `schema`.
     ///
-    /// *Errors*: two of them have one path.
+    /// *Errors*: two resources have the same path.
     pub(crate) fn built_in(schema: &Arc<Schema>, kinds: Kinds) -> Result<Self, PathTaken> {
         Self::default().with(schema, kinds, ResourceOrigin::BuiltIn)
     }
 
-    /// With the resources of one more schema behind the other built-in ones.
+    /// Returns a copy of the catalogue with the resources of `schema` added after the other
+    /// built-in resources.
     ///
-    /// *Errors*: one of their paths is taken.
+    /// *Errors*: one of the new paths is already in use.
     pub(super) fn with(
         &self,
         schema: &Arc<Schema>,
@@ -68,17 +70,19 @@ impl Catalogue {
         Ok(self.serving(rows))
     }
 
-    /// Without the resources of a schema, and those.
+    /// Returns a copy of the catalogue without the resources of `schema`, together with the removed
+    /// resources.
     pub(super) fn without(&self, schema: &Arc<Schema>) -> (Self, Vec<Arc<ServedResource>>) {
         let is_of_it = |row: &Arc<ServedResource>| Arc::ptr_eq(&row.schema, schema);
         let (gone, left) = self.rows.iter().cloned().partition(is_of_it);
         (self.serving(left), gone)
     }
 
-    /// Replaces the custom resources of these schemas; also returns those whose cache is outdated.
-    /// A path that is in use keeps its current resource.
+    /// Returns a copy of the catalogue in which `new` replaces the custom resources of the `old`
+    /// schemas, together with the resources whose caches are outdated. A path that is in use keeps
+    /// its current resource.
     ///
-    /// The other rows cost a copy of their pointers: nothing is sorted again.
+    /// For unaffected resources, only pointers are copied and nothing is sorted again.
     pub(super) fn exchange(
         &self,
         old: &[Arc<Schema>],
@@ -127,25 +131,25 @@ impl Catalogue {
         self.by_name.insert(at, row);
     }
 
-    /// Every row, in discovery order.
+    /// Returns all served resources, in discovery order.
     #[must_use]
     pub fn resources(&self) -> &[Arc<ServedResource>] {
         &self.rows
     }
 
-    /// Whether there is such a group.
+    /// Returns whether any resource of the group is served.
     #[must_use]
     pub fn has_group(&self, group: &str) -> bool {
         self.of_group(group).iter().any(|row| is_served(row))
     }
 
-    /// Whether a group has built-in resources.
+    /// Returns whether the group has built-in resources.
     #[must_use]
     pub fn is_built_in(&self, group: &str) -> bool {
         self.rows.iter().take_while(|row| row.custom.is_none()).any(|row| row.group() == group)
     }
 
-    /// The row of a path.
+    /// Returns the served resource with the given group, version and plural name.
     #[must_use]
     pub fn resource(
         &self,
@@ -157,7 +161,7 @@ impl Catalogue {
         versions.find(|row| row.facts.version == version && is_served(row))
     }
 
-    /// The rows of a resource, also of versions that are not served.
+    /// Returns all versions of a resource, including versions that are not served.
     pub(crate) fn versions(&self, group: &str, plural: &str) -> &[Arc<ServedResource>] {
         let start = self.by_name.partition_point(|row| name_of(row) < (group, plural));
         let rest = &self.by_name[start..];
@@ -178,7 +182,8 @@ fn is_served(row: &ServedResource) -> bool {
     row.custom.as_ref().is_none_or(|rules| rules.is_served)
 }
 
-/// Rows of one path with the same digest read stored objects alike, so the cache can stay.
+/// Returns the digest of a custom resource. Two definitions of a path with the same digest decode
+/// stored objects identically, so the cache can be kept.
 fn digest_of(row: &ServedResource) -> Option<[u8; 32]> {
     row.custom.as_ref().map(|rules| rules.versions.digest)
 }

@@ -1,4 +1,4 @@
-//! The range of service addresses.
+//! The address range from which Services get their cluster IPs.
 
 use std::fmt;
 use std::net::Ipv4Addr;
@@ -15,7 +15,8 @@ pub struct Cidr(Ipv4Net);
 pub struct InvalidCidr(String);
 
 impl Cidr {
-    /// Parses `10.0.0.0/24`, or the first range of a list. *Errors*: it is invalid or too small.
+    /// Parses a range such as `10.0.0.0/24`, or the first range of a comma-separated list.
+    /// *Errors*: the range is invalid or too small.
     pub fn parse(text: &str) -> Result<Self, InvalidCidr> {
         let first = text.split(',').next().unwrap_or_default().trim();
         // Compat: like Go, and unlike `Ipv4Net`'s parser, this rejects leading zeros.
@@ -26,24 +27,24 @@ impl Cidr {
         network.map(|network| Self(network.trunc())).ok_or_else(|| InvalidCidr(text.to_owned()))
     }
 
-    /// Addresses in the range, network and broadcast among them.
+    /// Returns the number of addresses in the range, including the network and broadcast addresses.
     fn size(self) -> u32 {
         self.0.hostmask().to_bits() + 1
     }
 
-    /// The first address that can be used: that of the service `kubernetes`.
+    /// Returns the first usable address, which belongs to the `kubernetes` Service.
     #[must_use]
     pub fn first(self) -> Ipv4Addr {
         Ipv4Addr::from(self.0.network().to_bits() + 1)
     }
 
-    /// Whether an address can be given to a service.
+    /// Returns whether an address can be assigned to a Service.
     pub(crate) fn holds(self, address: Ipv4Addr) -> bool {
         self.0.network() < address && address < self.0.broadcast()
     }
 
-    /// Every address that can be allocated. Those outside the band for explicit requests come
-    /// first, starting at a random one.
+    /// Iterates over all allocatable addresses. The addresses outside the band reserved for
+    /// explicit requests come first, starting at a random offset.
     pub(crate) fn candidates(self, random: u64) -> impl Iterator<Item = Ipv4Addr> + use<> {
         let usable = self.size() - 2;
         let fixed = (self.size() / 16).clamp(16, 256).min(usable);

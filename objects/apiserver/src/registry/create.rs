@@ -1,4 +1,5 @@
-//! Creation: the stages of a write ([`super::stages`]), for a key that is not there.
+//! Creates objects by running the stages of a write ([`super::stages`]) for a key that does not
+//! exist yet.
 
 use schema::Value;
 
@@ -15,7 +16,7 @@ use super::{stages, strict};
 use crate::status::{Reason, Status};
 use crate::storage::{Revision, StorageError, WriteCertainty, WriteOutcome};
 
-/// How many names are tried for a `generateName`.
+/// The maximum number of names to try for a `generateName`.
 const NAMES_MAX: usize = 8;
 const VERSION_ON_CREATE: &str = "resourceVersion should not be set on objects to be created";
 
@@ -28,7 +29,7 @@ impl Registry {
         }
         let body = self.body_type(target)?;
         let mut warnings = strict::judge(input.findings, options.field_validation, &body)?;
-        // Compat: a version that is not a number counts as unset.
+        // Compat: a `resourceVersion` that is not a number counts as unset.
         let version = object::text(&input.value, "resourceVersion").parse::<u64>();
         let has_version = version.is_ok_and(|version| version != 0);
         let (mut new, said) = self.convert(target, input.value)?;
@@ -46,13 +47,15 @@ impl Registry {
         let mut attempts = 0;
         loop {
             attempts += 1;
-            // Only a generated name is tried again.
+            // Clone the object only if its name is generated, because only then is the create
+            // retried.
             let mut object = if is_generated { new.clone() } else { std::mem::take(&mut new) };
             let early = self.prepare(&change, &mut object, None)?;
             context.warnings.add(&early);
             self.reserve(&change, &mut object, None).await?;
             let judged = match self.validate(context, &change, &object, None).await {
-                // Compat: a dry run does not get as far as that.
+                // Compat: a dry run never reaches kube-apiserver's check for a set
+                // `resourceVersion`.
                 Ok(_) if has_version && !dry_run => Err(Status::unknown(VERSION_ON_CREATE)),
                 Ok(said) => {
                     let admission = Admission { context, target, new: Some(&object), old: None };
@@ -90,7 +93,7 @@ impl Registry {
         }
     }
 
-    /// Stores a valid new object, once the plugins took what it needs.
+    /// Charges a validated new object against quotas, and then stores the object.
     async fn charge_and_store(
         &self,
         context: &RequestContext,
@@ -110,7 +113,7 @@ impl Registry {
         stored
     }
 
-    /// Writes a key that is not there.
+    /// Stores an object under a key that must not exist yet.
     async fn store_new(
         &self,
         row: &ServedResource,
@@ -143,7 +146,8 @@ impl Registry {
         }
     }
 
-    /// Resolves a create with an unknown outcome: the uid shows whether the stored object is ours.
+    /// Resolves a create whose outcome is unknown. The UID shows whether the stored object is the
+    /// one that this request wrote.
     async fn look_for(
         &self,
         row: &ServedResource,

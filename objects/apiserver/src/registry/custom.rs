@@ -1,8 +1,9 @@
-//! Custom resources: kinds whose objects are judged by data instead of code.
+//! Custom resources: kinds whose objects are validated by a schema instead of by code.
 //!
-//! A version has its [`CustomRules`]; everything else about it is generic. Invariant: an object
-//! that was read, from a request or from the store, has passed the schema of its version: nothing
-//! unknown is in it, and defaults are. Must not know: how a definition is written or kept.
+//! Each version has its own [`CustomRules`], and is otherwise handled generically. Invariant: every
+//! object that is read from a request or from the store has been processed with the schema of its
+//! version, so unknown fields are pruned and defaults are applied. Must not know: how a definition
+//! is written or stored.
 
 mod behaviour;
 mod conversions;
@@ -26,51 +27,53 @@ use crate::tables::CustomColumn;
 /// The rules of one version of a custom resource, beyond its discovery data.
 #[derive(Debug)]
 pub struct CustomRules {
-    /// The `apiVersion` of its objects.
+    /// The `apiVersion` of this version's objects.
     pub(crate) api_version: String,
-    /// What its objects are like.
+    /// The structural schema of this version's objects.
     pub(crate) schema: Arc<StructuralSchema>,
-    /// What else they must be, in CEL; `None` where nothing else is asked.
+    /// The CEL validation rules. `None` if the schema has no such rules.
     pub(crate) rules: Option<SchemaRules>,
-    /// How they are shown, besides their names.
+    /// The table columns to show in addition to the name.
     pub(crate) columns: Vec<CustomColumn>,
-    /// The fields by which they can be selected besides their metadata, as `spec.color`.
+    /// The selectable fields other than metadata, such as `spec.color`.
     pub(crate) selectable: Vec<Name>,
-    /// Where replicas are found, if they can be scaled.
+    /// The paths for the `scale` subresource, if that subresource is enabled.
     pub(crate) scale: Option<ScalePaths>,
     /// The warning for every request to a deprecated version.
     pub(crate) deprecation: Option<String>,
-    /// Whether clients can use this version. The server itself needs the others too.
+    /// Whether clients can use this version. The server also needs the unserved versions
+    /// internally.
     pub(crate) is_served: bool,
-    /// Whether the kind is being deleted, so that nothing is created.
+    /// Whether the definition is being deleted, in which case no objects can be created.
     pub(crate) is_ending: bool,
     /// All versions of the resource.
     pub(crate) versions: Arc<CustomVersions>,
 }
 
 impl CustomRules {
-    /// Whether objects are written to the store in this version.
+    /// Returns whether this is the version in which objects are stored.
     pub(crate) fn is_stored(&self) -> bool {
         self.api_version == self.versions.stored
     }
 }
 
-/// Where the replicas of an object are found: members with dots between them.
+/// The dot-separated field paths that the `scale` subresource reads from a custom object.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct ScalePaths {
-    /// How many are wanted.
+    /// The path of the desired replica count.
     pub(crate) wanted: String,
-    /// How many there are.
+    /// The path of the observed replica count.
     pub(crate) present: String,
-    /// Which pods they are, as the text of a selector; empty for nowhere.
+    /// The path of the label selector string for the pods. Empty if the definition has no such
+    /// path.
     pub(crate) selector: String,
 }
 
-/// A custom resource in all its versions.
+/// A custom resource with all its versions.
 #[derive(Clone, Debug)]
 pub struct CustomResource {
-    /// What has its kinds; one row for each version.
+    /// The schema that contains the resource's kinds, with one resource entry for each version.
     pub(crate) schema: Arc<Schema>,
-    /// The rules of each row.
+    /// The rules of each version, in the same order as the schema's resources.
     pub(crate) rules: Vec<Arc<CustomRules>>,
 }

@@ -1,9 +1,9 @@
-//! Deletes objects and collections: calls the plugins, lets the kind decide how to delete
-//! ([`super::deletion`]), lets plugins check that, stores it, and releases the object's
-//! reservations.
+//! Deletes objects and collections. A deletion calls the admission plugins, lets the kind decide
+//! how to delete ([`super::deletion`]), lets the plugins validate that decision, writes the result,
+//! and releases the object's reservations.
 //!
-//! Invariant: what the client is answered is the object while it lives on, else a report with its
-//! uid.
+//! Invariant: the response is the object if the object still exists, and otherwise a `Status` with
+//! the object's UID.
 
 use std::sync::Arc;
 
@@ -22,18 +22,18 @@ use crate::cache::ListPage;
 use crate::status::{Details, Reason, Status, success};
 use crate::storage::Revision;
 
-/// A deletion under way.
+/// The state of a deletion in progress.
 struct PendingDeletion<'a> {
     context: &'a RequestContext,
     target: &'a Target,
     options: DeleteOptions,
     writing: PendingWrite<'a>,
-    /// The object as this request has marked it, if its removal is to follow at once.
+    /// The object as this request marked it for deletion, if the removal is to follow immediately.
     own_mark: Option<Arc<Current>>,
 }
 
 impl Registry {
-    /// Deletes an object, also one that cannot be read.
+    /// Deletes an object, even if its stored value cannot be read.
     pub(crate) async fn delete_object(
         &self,
         context: &RequestContext,
@@ -48,8 +48,8 @@ impl Registry {
         }
     }
 
-    /// Deletes an object, or marks it: again and again until that is stored, refused, or found done
-    /// already.
+    /// Deletes an object or marks it for deletion. Retries until the change is stored, is rejected,
+    /// or turns out to be done already.
     async fn delete_readable(
         &self,
         context: &RequestContext,
@@ -75,21 +75,24 @@ impl Registry {
         }
     }
 
-    /// Warns about a surprising default of a deletion, even if the deletion fails.
+    /// Returns a warning if the deletion relies on a surprising default propagation policy. The
+    /// warning is sent even if the deletion fails.
     #[must_use]
     pub fn said_of_delete(&self, target: &Target, options: &DeleteOptions) -> Option<&'static str> {
         let said = options.orphan_dependents.is_some() || options.propagation.is_some();
         target.resource.rule.delete_warning.filter(|_| !said)
     }
 
-    /// One attempt, from the present object to the answer; `None` if there is more to do.
+    /// Makes one attempt to delete the current object. Returns the response, or `None` if another
+    /// attempt is needed.
     async fn attempt_deletion(
         &self,
         deleting: &mut PendingDeletion<'_>,
     ) -> Result<Option<VerbAnswer>, Status> {
         let PendingDeletion { context, target, options, writing, own_mark } = deleting;
         let row = &*target.resource;
-        // A kubelet that sees the mark may remove the pod first, and a new pod may take its name.
+        // A kubelet that sees the deletion timestamp may remove the pod first, and a new pod may
+        // reuse the name.
         let uid = writing.current.as_ref().map(|current| object::text(&current.value, "uid"));
         if let Some(mark) = own_mark.take_if(|it| uid != Some(object::text(&it.value, "uid"))) {
             return self.deleted(row, mark.value.clone(), mark.revision, true, options).map(Some);
@@ -121,7 +124,8 @@ impl Registry {
                 let bytes = self.answer_bytes(row, *marked, current.revision)?;
                 Ok(Some(VerbAnswer::object(bytes)))
             }
-            // Order: watchers see the mark before the end, as they would of a longer grace.
+            // Order: watchers see the deletion timestamp before the removal, as they would with a
+            // longer grace period.
             DeletionStep::End(marked) => {
                 let done = writing.write(&marked, false, row.rule.ttl).await?;
                 if let Attempt::Done(revision) = done {
@@ -142,7 +146,7 @@ impl Registry {
         }
     }
 
-    /// Lets others refuse a deletion.
+    /// Lets admission webhooks and policies reject a deletion.
     async fn review_deletion(
         &self,
         context: &RequestContext,
@@ -157,7 +161,7 @@ impl Registry {
         let mut old = current.value.clone();
         object::set(&mut old, "resourceVersion", current.revision.to_string().into());
         let mut context = context.clone();
-        // Compat: the grace that an object is given is shown as if it had been asked for.
+        // Compat: admission sees the effective grace period as if the client had requested it.
         if let (Grace::Pod, Some(marked)) = (target.resource.rule.grace, step.marked()) {
             let seconds = object::integer(marked, "deletionGracePeriodSeconds").unwrap_or(0);
             Arc::make_mut(&mut context.options)["gracePeriodSeconds"] = seconds.into();
@@ -166,7 +170,7 @@ impl Registry {
         self.review(admission, dry_run).await
     }
 
-    /// The answer about an object that is gone, or whose deletion is under way.
+    /// Builds the response for an object that has been removed or is already being deleted.
     fn deleted(
         &self,
         row: &ServedResource,
@@ -207,17 +211,18 @@ impl Registry {
                 subresource: None,
             });
         }
-        // Compat: those of an empty namespace are looked for there.
+        // Compat: if the request has an empty namespace, each listed object is looked up in that
+        // empty namespace.
         let nowhere = target.lacks_namespace();
         each.iter_mut().filter(|_| nowhere).for_each(|one| one.namespace.clear());
         let context = &RequestContext { omits_name: true, ..context.clone() };
-        // Compat: one after the other, in the order of the list.
+        // Compat: the objects are deleted sequentially, in list order.
         for one in &each {
             self.delete_one(context, one, options).await?;
-            // A dry run may never wait for the store.
+            // Yield explicitly, because a dry run might never wait for the store.
             tokio::task::yield_now().await;
         }
-        // An unreadable object may have finalizers, so it is only deleted by name.
+        // An unreadable object may have finalizers, so it can only be deleted by name.
         if list.label_selector.is_empty() && list.field_selector.is_empty() {
             self.check_readable(row, target.scope(), None)?;
         }
@@ -225,13 +230,14 @@ impl Registry {
     }
 }
 
-/// The code of the answer. Compat: 202 only where the old field says that dependents go too.
+/// Returns the status code of the response. Compat: 202 is used only if the object still exists and
+/// the legacy field `orphanDependents` is false.
 fn code(gone: bool, options: &DeleteOptions) -> u16 {
     if !gone && options.orphan_dependents == Some(false) { 202 } else { 200 }
 }
 
 impl Registry {
-    /// Deletes an object of a collection; one that is gone already is not an error.
+    /// Deletes one object of a collection. An object that is already gone is not an error.
     async fn delete_one(
         &self,
         context: &RequestContext,

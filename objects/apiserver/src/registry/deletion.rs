@@ -1,8 +1,8 @@
-//! Decides whether a deletion marks or removes an object, from preconditions, grace period,
-//! finalizers and propagation.
+//! Decides whether a deletion marks an object or removes it, based on preconditions, the grace
+//! period, finalizers and the propagation policy.
 //!
-//! Invariants: an object with finalizers is only marked; a grace period can only become shorter.
-//! Must not know: storage, other objects.
+//! Invariants: an object with finalizers is only marked, and a grace period can only become
+//! shorter. Must not know: storage, other objects.
 
 use jiff::{SignedDuration, Timestamp};
 use schema::Value;
@@ -18,20 +18,20 @@ use crate::status::Status;
 const ORPHAN: &str = "orphan";
 const FOREGROUND: &str = "foregroundDeletion";
 
-/// What a deletion does to an object.
+/// The effect of a delete request on an object.
 pub(crate) enum DeletionStep {
-    /// It is marked or marked again.
+    /// The object is marked for deletion, or its existing mark is updated.
     Mark(Box<Value>),
-    /// It is marked, and goes at once.
+    /// The object is marked for deletion and then removed immediately.
     End(Box<Value>),
-    /// It goes; its last state, as it is answered.
+    /// The object is removed. The value is the object's last state, for the response.
     Remove(Box<Value>),
-    /// A deletion is under way and this one changes nothing.
+    /// The object is already being deleted, and this request changes nothing.
     Pending,
 }
 
 impl DeletionStep {
-    /// The object with its marks; `None` where nothing changes.
+    /// Returns the object with its deletion fields set, or `None` if nothing changes.
     pub(super) fn marked(&self) -> Option<&Value> {
         match self {
             Self::Mark(marked) | Self::End(marked) | Self::Remove(marked) => Some(marked),
@@ -40,13 +40,13 @@ impl DeletionStep {
     }
 }
 
-/// How a kind decides it.
+/// A kind-specific function that decides the effect of a delete request.
 pub(crate) type Deletion =
     fn(&ServedResource, &DeleteOptions, &Current, Timestamp) -> Result<DeletionStep, Status>;
 
-/// What a deletion does to an object of most kinds.
+/// Decides the effect of a delete request for most kinds.
 ///
-/// *Errors*: 409, when it is meant for another state of the object.
+/// *Errors*: 409 if a precondition does not hold.
 pub(crate) fn plain(
     row: &ServedResource,
     options: &DeleteOptions,
@@ -78,7 +78,8 @@ pub(crate) fn plain(
     }
 }
 
-/// Compat: the words name the kind where others name the resource.
+/// Checks the UID and `resourceVersion` preconditions. Compat: the error names the kind, whereas
+/// other errors name the resource.
 pub(crate) fn check_preconditions(
     row: &ServedResource,
     options: &DeleteOptions,
@@ -105,7 +106,7 @@ pub(crate) fn check_preconditions(
     Ok(())
 }
 
-/// Marks an object that has no grace period but finalizers.
+/// Marks for deletion an object that has finalizers but no grace period.
 fn mark_now(object: &mut Value, now: Timestamp) {
     let begun = parse_time(object::text(object, "deletionTimestamp"));
     if begun.is_none() {
@@ -125,15 +126,15 @@ fn bump_generation(object: &mut Value) {
 }
 
 enum GraceStep {
-    /// Grace does not come into it.
+    /// No grace period applies.
     None,
-    /// The object is marked with this many seconds.
+    /// The object is marked with a grace period of this many seconds.
     Seconds(i64),
-    /// A deletion with no more grace than this is under way.
+    /// The object is already being deleted, and this request does not shorten the grace period.
     Pending,
 }
 
-/// The grace of an object that is ended by the node it is on.
+/// Applies the grace period to an object that its node must shut down, such as a pod.
 fn grace(object: &mut Value, options: &DeleteOptions, now: Timestamp) -> GraceStep {
     let asked = options.grace_period_seconds.map(|seconds| if seconds < 0 { 1 } else { seconds });
     if object::is_deleting(object) {
@@ -154,7 +155,7 @@ fn grace(object: &mut Value, options: &DeleteOptions, now: Timestamp) -> GraceSt
     GraceStep::Seconds(seconds)
 }
 
-/// A deletion that is under way can only be made shorter.
+/// Shortens the grace period of a deletion in progress. The grace period is never extended.
 fn shorten(object: &mut Value, asked: Option<i64>, now: Timestamp) -> GraceStep {
     let left = object::integer(object, "deletionGracePeriodSeconds").unwrap_or(0);
     if left == 0 {
@@ -166,8 +167,8 @@ fn shorten(object: &mut Value, asked: Option<i64>, now: Timestamp) -> GraceStep 
         end.saturating_add(SignedDuration::from_secs(seconds.saturating_sub(left))).unwrap_or(now);
     if end < now {
         end = now;
-        // Compat: a graceful deletion must still be completed, unless no grace period was
-        // requested.
+        // Compat: keep one second so that the deletion still completes gracefully, unless the
+        // client requested no grace period.
         if seconds != 0 {
             seconds = 1;
         }
@@ -177,8 +178,8 @@ fn shorten(object: &mut Value, asked: Option<i64>, now: Timestamp) -> GraceStep 
     GraceStep::Seconds(seconds)
 }
 
-/// The finalizers with those of the garbage collector as this deletion wants them; none if they
-/// are so already.
+/// Returns the finalizers with the garbage collector's finalizers adjusted to the propagation
+/// policy, or `None` if they need no change.
 pub(crate) fn collector_finalizers(
     row: &ServedResource,
     object: &Value,
@@ -198,7 +199,8 @@ pub(crate) fn collector_finalizers(
     (!same).then(|| finalizers.into_iter().map(str::to_owned).collect())
 }
 
-/// The propagation policy: from the client, else from a finalizer, else the resource's default.
+/// Returns the propagation policy from the request, or else from a finalizer, or else the
+/// resource's default.
 fn wanted(row: &ServedResource, present: &[&str], options: &DeleteOptions) -> Propagation {
     if row.rule.propagation == DefaultPropagation::Unsupported {
         return Propagation::Background;

@@ -1,7 +1,7 @@
-//! What a write keeps of the empty lists and maps that a client sent.
+//! Tracks the empty lists and maps that a client sent in a write.
 //!
-//! Compat: the stored form has none of them. Kubernetes still shows them in messages, and some
-//! kinds count one as a change.
+//! Compat: the stored form omits empty lists and maps. Kubernetes still shows them in error
+//! messages, and some kinds count them as a change.
 
 use std::collections::HashMap;
 
@@ -11,7 +11,7 @@ use schema::typed::EmptyPart;
 
 use crate::status::{BadValue, FieldErrors, FieldPath};
 
-/// The empty parts of the new object. A patch sets them again in each attempt.
+/// The empty lists and maps in the new object. A patch replaces this set on every attempt.
 #[derive(Default)]
 pub(crate) struct SentEmptyParts(Mutex<Vec<EmptyPart>>);
 
@@ -24,13 +24,14 @@ impl SentEmptyParts {
         *self.0.lock() = parts;
     }
 
-    /// Whether one lies outside the metadata and the status.
+    /// Returns whether any empty list or map lies outside the metadata and the status.
     pub(crate) fn has_one_in_spec(&self) -> bool {
         let is_outside = |path: &str| path.starts_with("metadata.") || path.starts_with("status.");
         self.0.lock().iter().any(|part| !is_outside(&part.path))
     }
 
-    /// Adds an error for each of these paths that was sent empty, with its message.
+    /// Adds an error, with the given message, for each of the listed paths that the client sent
+    /// empty.
     pub(crate) fn refuse(&self, lists: &[(&str, &str)], errors: &mut FieldErrors) {
         for (path, message) in lists {
             if self.0.lock().iter().any(|part| part.path == *path) {
@@ -39,7 +40,7 @@ impl SentEmptyParts {
         }
     }
 
-    /// Lets errors about an empty part show `[]` or `{}` instead of `null`.
+    /// Rewrites errors about an empty list or map to show `[]` or `{}` instead of `null`.
     pub(crate) fn show_in(&self, errors: &mut FieldErrors) {
         let parts = self.0.lock();
         let by_path: HashMap<&str, &Value> =

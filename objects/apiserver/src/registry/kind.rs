@@ -1,16 +1,17 @@
-//! The contract between the generic registry and a kind: its defaults, what a write may touch, and
-//! what makes it valid.
+//! The contract between the generic registry and a kind: the kind's defaults, the fields that a
+//! write may change, and its validation.
 //!
-//! A kind is one value of [`Kind`]; what it leaves out is the generic behaviour, so that a kind
-//! without one is still served. All hooks are pure functions of the objects they are given.
+//! A kind is described by one [`Kind`] value. Anything that the value leaves out has the generic
+//! behaviour, so a kind without such a value is still served. All hooks are pure functions of their
+//! arguments.
 //!
-//! The order of a create: decode and normalise, `default`, `admission`, `asked_by`, then the
-//! registry fills the system metadata (name, namespace, uid, creationTimestamp), then
-//! `prepare_create`, `validate_create`, `warnings`. Of an update: decode, `default`,
-//! `prepare_update` (or `prepare_status`), the registry keeps the system metadata,
-//! `validate_update` (or `validate_status_update`), `warnings`.
+//! A create runs these steps in order: decoding and normalization, `default`, `admission`,
+//! `asked_by`, filling in the system metadata (name, namespace, uid, creationTimestamp),
+//! `prepare_create`, `validate_create`, `warnings`. An update runs decoding, `default`,
+//! `prepare_update` (or `prepare_status`), restoring the system metadata, `validate_update` (or
+//! `validate_status_update`), `warnings`.
 //!
-//! Must not know: any kind, storage, HTTP.
+//! Must not know: any specific kind, storage, HTTP.
 
 use schema::Value;
 use serde_json::Map;
@@ -25,29 +26,29 @@ use crate::validation::metadata;
 
 pub use crate::validation::metadata::NameRule;
 
-/// What the server knows of a kind besides its schema.
+/// Everything that the server knows about a kind in addition to its schema.
 #[derive(Clone, Copy)]
 pub struct Kind {
-    /// The group, empty for core.
+    /// The API group. Empty for the core group.
     pub group: &'static str,
-    /// The kind, as `Deployment`.
+    /// The name of the kind, such as `Deployment`.
     pub name: &'static str,
-    /// Its defaults, and what makes it valid.
+    /// The kind's defaulting, preparation and validation hooks.
     pub hooks: Hooks,
-    /// What is special about its resource.
+    /// The special rules of the kind's resource.
     pub rule: ResourceRule,
-    /// How its objects are shown as a table.
+    /// The printer that renders the kind's objects as a table.
     pub printer: Printer,
-    /// Its versions that have another shape than the stored one.
+    /// The conversions for versions whose schema differs from the stored version.
     pub conversions: &'static [Conversion],
-    /// The subresources by which a part of its objects is changed.
+    /// The subresources that update one part of an object.
     pub parts: &'static [ObjectPart],
-    /// What it does by looking at more than the written object.
+    /// The kind's logic that needs more than the written object.
     pub behaviour: &'static dyn Behaviour,
 }
 
 impl Kind {
-    /// A kind with the generic behaviour.
+    /// Creates a kind with the generic behaviour.
     pub(crate) const fn of(group: &'static str, name: &'static str) -> Self {
         Self {
             group,
@@ -62,44 +63,45 @@ impl Kind {
     }
 }
 
-/// A subresource by which a part of an object is changed, such as the containers that are added to
-/// a running pod.
+/// A subresource that updates one part of an object, such as the ephemeral containers of a running
+/// pod.
 #[derive(Clone, Copy)]
 pub struct ObjectPart {
     /// The name of the subresource.
     pub name: &'static str,
-    /// Takes everything but the part from the old object.
+    /// Copies all fields outside this part from the old object.
     pub(crate) keep_others: fn(&mut Value, &Value),
-    /// What makes the object valid.
+    /// Validates an update through this subresource.
     pub(crate) validate: fn(&At, &At, &mut FieldErrors),
 }
 
-/// Changes an object from one version to another, in place.
+/// A function that converts an object from one version to another, in place.
 pub type Convert = fn(&mut Map<String, Value>);
 
-/// A version whose shape is not that of the stored one.
+/// The conversions for a version whose schema differs from the stored version.
 #[derive(Clone, Copy, Debug)]
 pub struct Conversion {
-    /// The version.
+    /// The API version, without the group.
     pub version: &'static str,
-    /// To the stored one.
+    /// Converts an object from this version to the stored version.
     pub to_stored: Convert,
-    /// From the stored one.
+    /// Converts an object from the stored version to this version.
     pub from_stored: Convert,
 }
 
-/// A version of a kind that a store may hold, and that Engram does not write.
+/// A version of a kind that may exist in a store, but that Engram does not write.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct OldVersion {
     pub(crate) api_version: &'static str,
     pub(crate) kind: &'static str,
     /// Converts a normalized object to the version that Engram stores.
     pub(crate) convert: fn(&mut Value),
-    /// Whether kube-apiserver writes this version, so that its objects need no migration.
+    /// Whether kube-apiserver still writes this version, in which case its objects need no
+    /// migration.
     pub(crate) is_still_written: bool,
 }
 
-/// The kinds of which a server knows more than their schema.
+/// The table of kinds that have logic beyond their schema.
 #[derive(Clone, Copy)]
 pub struct Kinds {
     kinds: &'static [Kind],
@@ -113,7 +115,7 @@ impl std::fmt::Debug for Kinds {
 }
 
 impl Kinds {
-    /// These kinds.
+    /// Creates a table of the given kinds.
     pub const fn new(kinds: &'static [Kind]) -> Self {
         Self { kinds, old_versions: &[] }
     }
@@ -126,7 +128,8 @@ impl Kinds {
         self.old_versions.iter().find(|old| old.kind == kind && old.api_version == api_version)
     }
 
-    /// What is known of a kind: the generic behaviour, if nothing else is.
+    /// Returns the description of a kind, or the generic description if the kind is not in the
+    /// table.
     pub fn get(&self, group: &str, name: &str) -> &'static Kind {
         static GENERIC_KIND: Kind = Kind::of("", "");
         let found = self.kinds.iter().find(|kind| kind.name == name && kind.group == group);
@@ -137,22 +140,22 @@ impl Kinds {
 /// The user who creates an object.
 #[derive(Clone, Copy, Debug)]
 pub struct Requester<'a> {
-    /// The name of the user.
+    /// The user name.
     pub name: &'a str,
-    /// The uid of the user, often empty.
+    /// The user's UID, which is often empty.
     pub uid: &'a str,
-    /// The groups of the user.
+    /// The user's groups.
     pub groups: &'a [String],
-    /// What else is known of the user.
+    /// The user's extra attributes.
     pub extra: &'a [(String, Vec<String>)],
 }
 
-/// What an admission plugin adds to the objects of one kind.
+/// The mutation that a built-in admission plugin applies to the objects of one kind.
 #[derive(Clone, Copy)]
 pub struct OwnAdmission {
-    /// Kubernetes' name of the plugin.
+    /// The name of the plugin in Kubernetes.
     pub(crate) plugin: &'static str,
-    /// Whether it looks at updates too.
+    /// Whether the plugin runs on updates as well as on creates.
     pub(crate) of_updates: bool,
     pub(crate) fill: fn(&mut Value),
 }
@@ -167,44 +170,48 @@ impl OwnAdmission {
     }
 }
 
-/// What a kind adds to the generic registry.
+/// The functions with which a kind customizes the generic registry.
 #[derive(Clone, Copy)]
 pub struct Hooks {
-    /// What its objects may be called.
+    /// The rule for valid object names.
     pub name: NameRule,
-    /// Fills what the client left out, and what a stored object lacks.
+    /// Applies defaults to an object from a client or from the store.
     pub default: fn(&mut Value),
-    /// Fills what only a stored object can lack: a write sets these fields at a later stage.
+    /// Applies the defaults that only a stored object can lack. A write sets these fields at a
+    /// later stage.
     pub default_stored: fn(&mut Value),
-    /// What a default admission plugin adds without looking at other objects; what looks at others
-    /// is a part of the kind's behaviour.
+    /// The mutation of a default admission plugin that needs no other objects. Mutations that need
+    /// other objects belong in the kind's behaviour.
     pub admission: OwnAdmission,
-    /// Records the requesting user, for kinds that store it.
+    /// Records the requesting user in the object, for kinds that store that user.
     pub asked_by: fn(&mut Value, &Requester),
-    /// Warnings for a new object, before `prepare_create` rewrites it.
+    /// Returns warnings for a new object before `prepare_create` rewrites it.
     pub early_warnings: fn(&Value) -> Vec<String>,
-    /// Drops what a client may not set on create, adds what the server sets.
+    /// Drops the fields that a client may not set on create, and adds the fields that the server
+    /// sets.
     pub prepare_create: fn(&mut Value),
-    /// Takes from the old object what an update may not set. The generic rule of the row (status
-    /// kept, generation counted) is the registry's.
+    /// Copies from the old object the fields that an update may not change. The registry itself
+    /// handles the generic rules, such as keeping the status and incrementing the generation.
     pub prepare_update: fn(&mut Value, &Value),
-    /// The same for an update of the status, where everything but the status is kept.
+    /// Prepares a status update, in which all fields other than the status are kept from the old
+    /// object.
     pub prepare_status: fn(&mut Value, &Value),
-    /// Warnings for a new object, or for an update of the old one (the second argument).
+    /// Returns warnings for a new object, or for an update if the old object is given as the second
+    /// argument.
     pub warnings: fn(&Value, Option<&Value>) -> Vec<String>,
-    /// What a deletion makes of an object.
+    /// Decides the effect of a delete request on an object.
     pub(crate) deletion: Deletion,
-    /// Whether a finalizer without a domain must be one that Kubernetes itself knows.
+    /// Whether a finalizer without a domain must be one of Kubernetes' standard finalizers.
     pub(crate) known_finalizers: bool,
-    /// What makes a new object valid, besides its metadata.
+    /// Validates everything in a new object except its metadata.
     pub(crate) create: fn(&At, &mut FieldErrors),
-    /// What makes an object valid that replaces the second.
+    /// Validates an update. The second argument is the old object.
     pub(crate) update: fn(&At, &At, &mut FieldErrors),
-    /// The same through the subresource `status`.
+    /// Validates an update through the `status` subresource.
     pub(crate) status: fn(&At, &At, &mut FieldErrors),
 }
 
-/// The hooks of a kind that knows nothing of its own.
+/// The hooks of a kind without any special logic.
 pub(crate) const GENERIC: Hooks = Hooks {
     name: NameRule::PathSegment,
     default: |_| {},
@@ -223,11 +230,11 @@ pub(crate) const GENERIC: Hooks = Hooks {
     status: |_, _, _| {},
 };
 
-/// The hooks of a kind of which only the names are known to be DNS subdomains.
+/// The hooks of a kind whose only special rule is that names must be DNS subdomains.
 pub(crate) const NAMED: Hooks = Hooks { name: NameRule::Subdomain, ..GENERIC };
 
 impl Hooks {
-    /// Whether the object, defaulted and prepared, may be created.
+    /// Validates a defaulted and prepared object for a create.
     pub(crate) fn validate_create(&self, object: &At, namespaced: bool, errors: &mut FieldErrors) {
         metadata::validate(&object.at("metadata"), self.name, namespaced, errors);
         self.finalizers(object, errors);
@@ -235,7 +242,7 @@ impl Hooks {
         errors.dedup();
     }
 
-    /// Whether the object may replace the old one.
+    /// Validates an update of `old` to `new`.
     pub(crate) fn validate_update(
         &self,
         new: &At,
@@ -246,7 +253,7 @@ impl Hooks {
         self.validate_change(self.update, new, old, namespaced, errors);
     }
 
-    /// Whether the object may replace the old one through its status subresource.
+    /// Validates an update through the `status` subresource.
     pub(crate) fn validate_status_update(
         &self,
         new: &At,
@@ -257,7 +264,7 @@ impl Hooks {
         self.validate_change(self.status, new, old, namespaced, errors);
     }
 
-    /// Whether the object may replace the old one through a subresource for a part of it.
+    /// Validates an update through a subresource for one part of the object.
     pub(crate) fn validate_part(
         &self,
         part: &ObjectPart,

@@ -1,17 +1,17 @@
-//! Nothing is created in a namespace that is missing or terminating.
+//! Prevents objects from being created in a namespace that is missing or terminating.
 //!
 //! Invariant: a namespace that is not in the cache is looked up in the storage before a request is
-//! refused.
+//! rejected.
 
 use super::served_resource::ServedResource;
 use super::serving::Registry;
 use crate::status::Status;
 
-/// The selectable field of a namespace that shows whether it is terminating.
+/// The selectable field that shows whether a namespace is terminating.
 const PHASE: &str = "status.phase";
 
 impl Registry {
-    /// Refuses to create an object in a namespace that is missing or terminating.
+    /// Rejects the creation of an object in a namespace that is missing or terminating.
     pub(crate) async fn check_namespace_alive(
         &self,
         row: &ServedResource,

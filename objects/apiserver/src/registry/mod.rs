@@ -1,14 +1,17 @@
-//! The registry: every verb of the API over any resource, by its declarative row.
+//! The registry, which implements every API verb for any resource from the resource's declarative
+//! description.
 //!
-//! A request comes in as a `Target` (the row, the namespace, the name, the subresource), options
-//! and a normalised value; it is prepared, checked and written by compare-and-swap, and leaves as
-//! an `VerbAnswer` or as a `Status`.
+//! A request arrives as a `Target` (resource, namespace, name and subresource), options and a
+//! normalized value. The registry prepares and validates the value, writes it with a
+//! compare-and-swap, and returns a `VerbAnswer` or a `Status`.
 //!
 //! Invariants:
-//! - It names no kind: the creator of a registry gives it the kinds ([`Kinds`]), and what a kind
-//!   does that others do not is its [`Behaviour`].
-//! - A write that was answered is in the store; a refused one changed nothing.
-//! - Several registries may stand on one store: whatever must be unique is decided by the store.
+//! - The registry refers to no specific kind. Its creator supplies the kinds ([`Kinds`]), and
+//!   kind-specific logic lives in a [`Behaviour`].
+//! - An acknowledged write is in the store, and a rejected write has changed nothing.
+//! - Several registries may share one store, because the store decides everything that must be
+//!   unique.
+//!
 //!
 //! Must not know: HTTP, media types (except those of patches), how the store is reached.
 

@@ -1,6 +1,6 @@
-//! Generates uids, name suffixes and times.
+//! Generates UIDs, name suffixes and timestamps.
 //!
-//! Invariant: all randomness and time comes from the seams.
+//! Invariant: all randomness and time come from the injected clock and random source.
 
 use jiff::Timestamp;
 
@@ -8,26 +8,28 @@ pub(crate) use values::time::text as time_text;
 
 use super::seams::{Entropy, Seams};
 
-/// The letters of a generated suffix: no vowels and no digits that look like letters, so that no
-/// words come about.
+/// The characters of a generated name suffix. Vowels and digits that look like letters are
+/// excluded, so that suffixes do not spell words.
 const SUFFIX_ALPHABET: &[u8; 27] = b"bcdfghjklmnpqrstvwxz2456789";
 const SUFFIX_LENGTH: usize = 5;
-/// The longest prefix of a generated name: a DNS label without the suffix.
+/// The maximum length of the prefix of a generated name: the length of a DNS label minus the
+/// suffix.
 const PREFIX_BYTES_MAX: usize = 63 - SUFFIX_LENGTH;
 
 impl Seams {
-    /// Now, as objects carry it: in whole seconds.
+    /// Returns the current time as an object timestamp, in whole seconds.
     pub(crate) fn now_text(&self) -> String {
         time_text(self.clock.now())
     }
 
-    /// A random (version 4) uid.
+    /// Generates a random (version 4) UUID.
     pub(crate) fn uid(&self) -> String {
         let bits = u128::from(self.entropy.next()) << 64 | u128::from(self.entropy.next());
         uuid::Builder::from_random_bytes(bits.to_be_bytes()).into_uuid().to_string()
     }
 
-    /// A name that begins with `prefix`, which is cut where it would be too long.
+    /// Generates a name from `prefix` and a random suffix. The prefix is truncated if the name
+    /// would be too long.
     pub(crate) fn name(&self, prefix: &str) -> String {
         let mut end = prefix.len().min(PREFIX_BYTES_MAX);
         while !prefix.is_char_boundary(end) {
@@ -49,7 +51,7 @@ fn suffix(entropy: &dyn Entropy) -> String {
         .collect()
 }
 
-/// Reads a time of an object.
+/// Parses a timestamp from an object.
 pub(crate) fn parse_time(text: &str) -> Option<Timestamp> {
     values::time::parse_saturating(text)
 }

@@ -1,6 +1,6 @@
-//! Reading and writing what every object has: its metadata.
+//! Reads and writes the metadata that every object has.
 //!
-//! Invariant: absent, null and empty read the same, as Go's zero values do.
+//! Invariant: absent, null and empty values read the same, like Go's zero values.
 
 use bytes::Bytes;
 use schema::Value;
@@ -8,7 +8,7 @@ use serde_json::Map;
 
 use crate::storage::Revision;
 
-/// The metadata, created if it is not there.
+/// Returns the metadata of an object, creating it if it is missing.
 pub(crate) fn metadata_mut(object: &mut Value) -> &mut Map<String, Value> {
     if !object.is_object() {
         *object = Value::Object(Map::new());
@@ -20,17 +20,17 @@ pub(crate) fn metadata_mut(object: &mut Value) -> &mut Map<String, Value> {
     top.get_mut("metadata").and_then(Value::as_object_mut).expect("made an object just above")
 }
 
-/// A text of the metadata; empty if absent.
+/// Returns a string field of the metadata, or an empty string if the field is absent.
 pub(crate) fn text<'a>(object: &'a Value, field: &str) -> &'a str {
     object["metadata"][field].as_str().unwrap_or_default()
 }
 
-/// An integer of the metadata.
+/// Returns an integer field of the metadata.
 pub(crate) fn integer(object: &Value, field: &str) -> Option<i64> {
     object["metadata"][field].as_i64()
 }
 
-/// Sets a field of the metadata; null removes it.
+/// Sets a field of the metadata. A null value removes the field.
 pub(crate) fn set(object: &mut Value, field: &str, value: Value) {
     let metadata = metadata_mut(object);
     if value.is_null() {
@@ -40,12 +40,12 @@ pub(crate) fn set(object: &mut Value, field: &str, value: Value) {
     }
 }
 
-/// Makes a field of the metadata what it is in another object.
+/// Copies a metadata field from `old` to `object`.
 pub(crate) fn keep(object: &mut Value, old: &Value, field: &str) {
     set(object, field, old["metadata"][field].clone());
 }
 
-/// Makes a top field what it is in another object.
+/// Copies a top-level field from `old` to `object`, or removes the field if `old` lacks it.
 pub(crate) fn keep_top(object: &mut Value, old: &Value, field: &str) {
     if !object.is_object() {
         return;
@@ -57,17 +57,17 @@ pub(crate) fn keep_top(object: &mut Value, old: &Value, field: &str) {
     };
 }
 
-/// Removes `managedFields`; returns whether the object had them.
+/// Removes `managedFields`, and returns whether the object had that field.
 pub(crate) fn drop_owners(object: &mut Value) -> bool {
     metadata_mut(object).remove("managedFields").is_some()
 }
 
-/// Whether a deletion of the object has begun.
+/// Returns whether the object has a deletion timestamp.
 pub(crate) fn is_deleting(object: &Value) -> bool {
     !text(object, "deletionTimestamp").is_empty()
 }
 
-/// The finalizers, in order.
+/// Returns the finalizers, in order.
 pub(crate) fn finalizers(object: &Value) -> Vec<&str> {
     let list = object["metadata"]["finalizers"].as_array();
     list.into_iter().flatten().filter_map(Value::as_str).collect()
@@ -79,8 +79,8 @@ pub(crate) fn set_finalizers(object: &mut Value, finalizers: Vec<String>) {
     set(object, "finalizers", value);
 }
 
-/// Sets a condition in the place it has, or as the last one. A condition that says the same keeps
-/// its time.
+/// Replaces the condition of the same type, or appends the condition. If the condition's status is
+/// unchanged, the transition time is kept.
 pub(crate) fn set_condition(object: &mut Value, condition: Value) {
     let mut conditions = object["status"]["conditions"].as_array().cloned().unwrap_or_default();
     match conditions.iter_mut().find(|known| known["type"] == condition["type"]) {
@@ -97,7 +97,7 @@ pub(crate) fn set_condition(object: &mut Value, condition: Value) {
     object["status"]["conditions"] = Value::from(conditions);
 }
 
-/// The object as it is stored: without its revision and what a client cannot store.
+/// Removes the metadata fields that are never stored: `resourceVersion` and `selfLink`.
 pub(crate) fn to_stored(object: &mut Value) {
     let metadata = metadata_mut(object);
     metadata.remove("resourceVersion");
@@ -112,7 +112,7 @@ pub(crate) fn escape_for_storage(rule: &super::rules::ResourceRule, json: Bytes)
     values::quote::html_safe(&String::from_utf8_lossy(&json)).into()
 }
 
-/// The JSON of an object as it is answered: kind and version first, as the real one writes it.
+/// Serializes an object for a response, with `kind` and `apiVersion` first, as kube-apiserver does.
 pub(crate) fn answer(object: &Value, kind: &str, api_version: &str, revision: Revision) -> Bytes {
     let mut out = Vec::with_capacity(1024);
     out.extend_from_slice(b"{\"kind\":");

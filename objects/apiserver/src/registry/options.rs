@@ -1,9 +1,10 @@
-//! The options of each verb: read from the query, or from a body for deletions, and checked.
+//! Parses and validates the options of each verb, from the query or, for deletions, from the body.
 //!
-//! Invariant: unknown parameters are ignored; of repeated ones the first counts, as the real one
-//! reads them, except for `dryRun`, which is a list.
+//! Invariant: unknown parameters are ignored. As in kube-apiserver, the first value of a repeated
+//! parameter is used, except for `dryRun`, which is a list.
 //!
-//! *Source*: apimachinery `pkg/apis/meta/v1/validation`, and what kube-apiserver 1.37.0 answered.
+//! *Source*: apimachinery `pkg/apis/meta/v1/validation`, and the observed responses of
+//! kube-apiserver 1.37.0.
 
 use schema::Value;
 use serde_json::json;
@@ -13,85 +14,85 @@ use crate::validation::metadata::MANAGER_BYTES_MAX;
 
 const META_GROUP: &str = "meta.k8s.io";
 
-/// The parameters of a query, decoded.
+/// The decoded parameters of a query string.
 pub type Query = [(String, String)];
 
-/// What happens about unknown and duplicate fields.
+/// The handling of unknown and duplicate fields in a request body.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub enum FieldValidation {
-    /// Nothing.
+    /// Unknown and duplicate fields are not reported.
     Ignore,
-    /// The client is warned.
+    /// The client gets a warning for each such field.
     #[default]
     Warn,
-    /// The request is refused.
+    /// The request is rejected.
     Strict,
 }
 
-/// What every write may be asked.
+/// The options that all writes accept.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct WriteOptions {
-    /// Whether nothing shall be stored.
+    /// Whether the request is a dry run, which stores nothing.
     pub dry_run: bool,
-    /// Who manages the fields; empty if not given.
+    /// The name of the field manager. Empty if the client gave none.
     pub field_manager: String,
-    /// See [`FieldValidation`].
+    /// The handling of unknown and duplicate fields. See [`FieldValidation`].
     pub field_validation: FieldValidation,
 }
 
-/// Options of a creation.
+/// The options of a create request.
 pub type CreateOptions = WriteOptions;
-/// Options of an update.
+/// The options of an update request.
 pub type UpdateOptions = WriteOptions;
 
-/// Options of a patch.
+/// The options of a patch request.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct PatchOptions {
-    /// What every write may be asked.
+    /// The options that all writes accept.
     pub write: WriteOptions,
-    /// Whether an apply takes fields of others.
+    /// Whether an apply takes over conflicting fields from other managers.
     pub force: bool,
 }
 
-/// Options of a get.
+/// The options of a get request.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct GetOptions {
-    /// How old the answer may be; empty for the newest state.
+    /// The oldest acceptable `resourceVersion`. Empty requests the latest state.
     pub resource_version: String,
 }
 
-/// What a deletion does with dependents.
+/// The propagation policy, which decides how a deletion affects dependents.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Propagation {
-    /// The object waits until they are gone.
+    /// The object is removed only after its dependents have been deleted.
     Foreground,
-    /// They go afterwards.
+    /// The dependents are deleted after the object has been removed.
     Background,
-    /// They are set free.
+    /// The dependents are orphaned and not deleted.
     Orphan,
 }
 
-/// What must hold of an object for it to be deleted.
+/// The conditions that an object must meet to be deleted.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Preconditions {
-    /// Its uid.
+    /// The UID that the object must have.
     pub uid: Option<String>,
-    /// Its resourceVersion.
+    /// The `resourceVersion` that the object must have.
     pub resource_version: Option<String>,
 }
 
-/// Options of a deletion.
+/// The options of a delete request.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct DeleteOptions {
-    /// Seconds of grace; none for the object's own.
+    /// The grace period in seconds. `None` uses the object's own grace period.
     pub grace_period_seconds: Option<i64>,
-    /// What must hold.
+    /// The conditions that the object must meet.
     pub preconditions: Preconditions,
-    /// The old word for the propagation.
+    /// The legacy `orphanDependents` field, which the propagation policy replaces.
     pub orphan_dependents: Option<bool>,
-    /// What happens to dependents.
+    /// The propagation policy for dependents.
     pub propagation: Option<Propagation>,
-    /// Whether nothing shall be stored.
+    /// Whether the request is a dry run, which stores nothing.
     pub dry_run: bool,
     /// Whether an object that cannot be decrypted may be deleted.
     pub ignore_read_errors: bool,
@@ -100,30 +101,30 @@ pub struct DeleteOptions {
 /// The name of [`DeleteOptions::ignore_read_errors`] in a query or a body.
 pub(super) const IGNORE_READ_ERRORS: &str = "ignoreStoreReadErrorWithClusterBreakingPotential";
 
-/// Options of a list or watch.
+/// The options of a list or watch request.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct ListOptions {
-    /// As given.
+    /// The `labelSelector` parameter, unparsed.
     pub label_selector: String,
-    /// As given.
+    /// The `fieldSelector` parameter, unparsed.
     pub field_selector: String,
-    /// Whether changes shall be streamed.
+    /// Whether the request is a watch.
     pub watch: bool,
-    /// Whether bookmarks are wanted in a watch.
+    /// Whether the client accepts bookmark events in a watch.
     pub allow_watch_bookmarks: bool,
-    /// As given.
+    /// The `resourceVersion` parameter, unparsed.
     pub resource_version: String,
-    /// As given; one of the known words or empty.
+    /// The `resourceVersionMatch` parameter: `Exact`, `NotOlderThan` or empty.
     pub resource_version_match: String,
-    /// Seconds until a watch ends.
+    /// The timeout of a watch, in seconds.
     pub timeout_seconds: Option<i64>,
-    /// The most items of a page; 0 for all.
+    /// The maximum number of items in a page. 0 means no limit.
     pub limit: i64,
-    /// The token of the page before.
+    /// The continue token from the previous page.
     pub continue_token: String,
-    /// Whether a watch begins with the state.
+    /// Whether a watch starts by sending the existing objects.
     pub send_initial_events: Option<bool>,
-    /// Whether the client gets nothing but metadata, as garbage collectors do.
+    /// Whether the client receives only metadata, as the garbage collector does.
     pub is_metadata_only: bool,
 }
 
@@ -153,12 +154,12 @@ pub(crate) fn integer(query: &Query, name: &str) -> Result<Option<i64>, Status> 
     })
 }
 
-/// What a query says of a write, as JSON without a type.
+/// Returns the write options in a query as JSON, without `kind` and `apiVersion`.
 pub(crate) fn shown_write(query: &Query) -> Value {
     shown(query, &["fieldManager", "fieldValidation"], &[])
 }
 
-/// What a query says of a deletion, as JSON without a type.
+/// Returns the delete options in a query as JSON, without `kind` and `apiVersion`.
 pub(crate) fn shown_deletion(query: &Query) -> Value {
     let mut options = shown(query, &["propagationPolicy"], &["gracePeriodSeconds"]);
     if let Some(orphan) = flag(query, "orphanDependents") {
@@ -230,14 +231,14 @@ impl WriteOptions {
         Self { dry_run, field_manager, field_validation }
     }
 
-    /// Of a creation.
+    /// Parses the options of a create request.
     pub fn for_create(query: &Query) -> Result<Self, Status> {
         let mut errors = FieldErrors::new();
         let options = Self::read(query, &mut errors);
         refuse("CreateOptions", errors).map(|()| options)
     }
 
-    /// Of an update.
+    /// Parses the options of an update request.
     pub fn for_update(query: &Query) -> Result<Self, Status> {
         let mut errors = FieldErrors::new();
         let options = Self::read(query, &mut errors);
@@ -246,7 +247,8 @@ impl WriteOptions {
 }
 
 impl PatchOptions {
-    /// Of a patch; `apply` for the media types of server-side apply.
+    /// Parses the options of a patch request. `apply` is true for the media types of server-side
+    /// apply.
     pub fn from_query(query: &Query, apply: bool) -> Result<Self, Status> {
         let mut errors = FieldErrors::new();
         let force = flag(query, "force");
@@ -263,7 +265,7 @@ impl PatchOptions {
 }
 
 impl GetOptions {
-    /// Of a get.
+    /// Parses the options of a get request.
     pub fn from_query(query: &Query) -> Result<Self, Status> {
         Ok(Self { resource_version: text(query, "resourceVersion") })
     }
@@ -290,7 +292,7 @@ fn both_set(orphan: bool, word: Option<&str>, errors: &mut FieldErrors) {
 }
 
 impl DeleteOptions {
-    /// From the query, as it counts when there is no body.
+    /// Parses delete options from the query, which is used if the request has no body.
     pub fn from_query(query: &Query) -> Result<Self, Status> {
         let mut errors = FieldErrors::new();
         let grace_period_seconds = integer(query, "gracePeriodSeconds")?;
@@ -312,7 +314,7 @@ impl DeleteOptions {
         })
     }
 
-    /// From a body: a `DeleteOptions` that is decoded and normalised.
+    /// Parses delete options from a decoded and normalized `DeleteOptions` body.
     pub fn from_body(body: &Value) -> Result<Self, Status> {
         let mut errors = FieldErrors::new();
         let orphan_dependents = body["orphanDependents"].as_bool();
@@ -339,7 +341,8 @@ impl DeleteOptions {
 }
 
 impl ListOptions {
-    /// Of a list, a watch or a deletion of a collection. The selectors are parsed by the verb.
+    /// Parses the options of a list, watch or delete-collection request. The handler parses the
+    /// selectors later.
     pub fn from_query(query: &Query) -> Result<Self, Status> {
         let mut options = Self {
             label_selector: text(query, "labelSelector"),
@@ -390,8 +393,8 @@ impl ListOptions {
         }
     }
 
-    /// Compat: a watch that does not say from where begins with the state, and is then one that
-    /// asked for it: also in what it is refused for.
+    /// Applies the defaults of a watch. Compat: a watch without a start revision sends initial
+    /// events, and is then validated as if the client had requested them.
     fn default_watch(&mut self) {
         let from_anywhere = matches!(self.resource_version.as_str(), "" | "0");
         let unsaid = self.send_initial_events.is_none() && self.resource_version_match.is_empty();

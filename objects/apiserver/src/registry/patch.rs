@@ -1,7 +1,8 @@
-//! Applies a patch to the current object, validates the result like a request body, then updates.
+//! Applies a patch to the current object, validates the result like a request body, and then
+//! updates the object.
 //!
-//! Invariant: a patch that carries no resourceVersion never meets a conflict: it is done again on
-//! what others wrote.
+//! Invariant: a patch without a `resourceVersion` never fails with a conflict, because it is
+//! reapplied after concurrent writes.
 
 use schema::Value;
 use schema::patch::{Patch, go_text};
@@ -23,25 +24,26 @@ use super::update::{UpdatePart, UpdateSpec, UpdatedObject};
 use crate::status::Status;
 use crate::status::UnregisteredKind;
 
-/// The patches that custom objects take: they have no types to merge by.
+/// The patch media types that custom resources accept. Strategic merge patch is excluded because
+/// custom resources have no merge metadata.
 const OF_CUSTOM: [&str; 3] =
     ["application/json-patch+json", "application/merge-patch+json", "application/apply-patch+yaml"];
 
-/// A patch as read.
+/// A parsed patch request.
 pub(crate) struct ParsedPatch<'a> {
     pub(crate) patch: Patch,
     kind: PatchKind,
-    /// The patch as it came, to be shown in refusals.
+    /// The raw patch, for quoting in error messages.
     bytes: &'a [u8],
     pub(crate) body: BodyType<'a>,
     pub(crate) mode: FieldValidation,
     pub(crate) target: &'a Target,
-    /// The empty lists and maps of what it leaves.
+    /// The empty lists and maps in the patched object.
     empty_parts: SentEmptyParts,
 }
 
 impl Registry {
-    /// Reads a patch.
+    /// Parses a patch.
     pub(crate) fn read_patch<'a>(
         &self,
         target: &'a Target,
@@ -100,7 +102,7 @@ impl Registry {
         self.changed_answer(row, changed)
     }
 
-    /// What a patch leaves of an object.
+    /// Applies a patch to the current object and converts the result to the stored version.
     fn patched(
         &self,
         patching: &ParsedPatch<'_>,
@@ -114,9 +116,11 @@ impl Registry {
         Ok((new, warnings))
     }
 
-    /// Does the patch on a served object, and reads what it leaves as strictly as asked.
+    /// Applies the patch to an object in the served version, and decodes the result with the
+    /// requested field validation.
     ///
-    /// `served` makes the object: a second time only if a refusal has to show what the patch left.
+    /// `served` builds that object. It is called a second time only if an error message must quote
+    /// the patched object.
     pub(crate) fn patch_value(
         &self,
         patching: &ParsedPatch<'_>,
@@ -160,9 +164,10 @@ impl Registry {
 }
 
 impl ParsedPatch<'_> {
-    /// What the patch leaves of a served object.
+    /// Applies the patch to an object in the served version and returns the raw result.
     fn left_of(&self, schema: &Schema, served: Value) -> Result<Value, Status> {
-        // Compat: a strategic patch works on the typed object, which has neither.
+        // Compat: a strategic merge patch cannot change `kind` or `apiVersion`, because
+        // kube-apiserver applies it to a typed object without those fields.
         let kept = match self.kind {
             PatchKind::Strategic => ["kind", "apiVersion"].map(|field| served.get(field).cloned()),
             _ => [None, None],
@@ -180,8 +185,8 @@ impl ParsedPatch<'_> {
         Ok(left)
     }
 
-    /// 422 for what the patch left. Compat: a strategic patch is shown as it is, others by what
-    /// they leave.
+    /// Builds a 422 error for an invalid patch result. Compat: the error quotes the patch itself
+    /// for a strategic merge patch, and the patched object otherwise.
     fn refusal(&self, left: &Value, why: &str) -> Status {
         let strategic = match self.kind {
             PatchKind::Strategic => serde_json::from_slice::<Value>(self.bytes).ok(),
@@ -192,9 +197,9 @@ impl ParsedPatch<'_> {
     }
 }
 
-/// What a patch made of the kind and version: they cannot be changed.
+/// Checks that the patch did not change the kind or the version.
 ///
-/// Compat: without a kind the one of the resource is meant.
+/// Compat: a missing kind means the kind of the resource.
 fn check_type(schema: &Schema, body: &BodyType, left: &Value) -> Result<(), String> {
     let text = |field: &str| left[field].as_str().unwrap_or_default();
     let (version, kind) = (text("apiVersion"), text("kind"));
@@ -210,7 +215,8 @@ fn check_type(schema: &Schema, body: &BodyType, left: &Value) -> Result<(), Stri
         return Err(format!("unexpected GroupVersion string: {version}"));
     }
     if let Some(other) = schema.kind(group, number, kind) {
-        // Order: it is read as what it says it is, before that turns out to be something else.
+        // Order: the object is first decoded as the type that it claims to be, so a decoding error
+        // takes precedence over the type mismatch.
         typed::normalize(schema, other, left.clone()).map_err(|error| error.to_string())?;
         let room = match body.group.split('.').next() {
             None | Some("") => "core",
@@ -225,7 +231,8 @@ fn check_type(schema: &Schema, body: &BodyType, left: &Value) -> Result<(), Stri
     Err(UnregisteredKind::new(kind, version).to_string())
 }
 
-/// The patched object as the real one shows it: metadata in the order of Go's fields.
+/// Serializes the patched object as kube-apiserver does, with the metadata in the order of the Go
+/// struct fields.
 fn go_json(value: &Value) -> String {
     let mut out = String::from("{");
     for (at, (key, member)) in value.as_object().into_iter().flatten().enumerate() {

@@ -1,9 +1,9 @@
-//! Admission plugins that look at requests for objects of several kinds.
+//! Admission plugins that apply to objects of several kinds.
 //!
-//! What a plugin does for one kind alone is a part of that kind's behaviour.
+//! Admission logic for a single kind belongs in that kind's behaviour.
 //!
-//! Invariant: what a plugin took for an object that is not stored is given back, as far as that is
-//! known.
+//! Invariant: a charge that a plugin made for an object is rolled back if the object is known not
+//! to have been stored.
 
 use std::collections::BTreeSet;
 use std::fmt::Debug;
@@ -18,60 +18,63 @@ use super::serving::Registry;
 use crate::metrics::MetricFamily;
 use crate::status::Status;
 
-/// What a request is about to do with an object.
+/// The attributes of a write that admission plugins examine.
 #[derive(Debug, Clone, Copy)]
 pub struct Admission<'a> {
     /// The request's context.
     pub context: &'a RequestContext,
-    /// For what.
+    /// The resource and object that the request targets.
     pub target: &'a Target,
-    /// The object as it was sent, or as a patch left it; none for a deletion.
+    /// The object from the request, or the result of a patch. `None` for a deletion.
     pub new: Option<&'a Value>,
-    /// The object that it replaces, if there is one.
+    /// The existing object, if there is one.
     pub old: Option<&'a Value>,
 }
 
-/// A new object, or one that replaces another, that may still be changed.
+/// A create or update whose object admission plugins may still modify.
 #[derive(Debug)]
 pub struct Mutation<'a> {
     /// The request's context.
     pub context: &'a RequestContext,
-    /// For what.
+    /// The resource and object that the request targets.
     pub target: &'a Target,
-    /// The object, in the stored version and with its defaults.
+    /// The new object, in the stored version and with defaults applied.
     pub new: &'a mut Value,
-    /// The object that it replaces, if there is one.
+    /// The existing object, if there is one.
     pub old: Option<&'a Value>,
-    /// Whether nothing will be stored.
+    /// Whether the request is a dry run.
     pub dry_run: bool,
-    /// The mutators called so far.
+    /// The record of the mutators called so far, used for reinvocation.
     pub rounds: MutationRounds,
 }
 
-/// Which mutators were called, and which must be called again after later changes.
+/// The reinvocation state: the mutators that were called, and the mutators that must be called
+/// again after later changes.
 ///
-/// Invariant: there are two rounds at most; the second calls only mutators that ran in the first.
+/// Invariant: there are at most two rounds, and the second round calls only mutators that ran in
+/// the first.
 #[derive(Debug, Default)]
 pub struct MutationRounds {
     is_second: bool,
     is_changed: bool,
-    /// Mutators that ask for reinvocation and have not had it yet.
+    /// The mutators that request reinvocation, but that no later change has triggered yet.
     waiting: BTreeSet<String>,
     again: BTreeSet<String>,
 }
 
 impl MutationRounds {
-    /// The number of the round: 0, then 1.
+    /// Returns the number of the current round, 0 or 1.
     pub(crate) fn number(&self) -> u8 {
         u8::from(self.is_second)
     }
 
-    /// Whether this mutator is called in this round.
+    /// Returns whether the given mutator is called in this round.
     pub(crate) fn includes(&self, who: &str) -> bool {
         !self.is_second || self.again.contains(who)
     }
 
-    /// Notes whether a webhook changed the object, and whether it wants to see later changes.
+    /// Records whether a mutator changed the object, and whether that mutator wants to be reinvoked
+    /// after later changes.
     pub(crate) fn asked(&mut self, who: &str, changed: bool, wants_again: bool) {
         if changed {
             self.changed();
@@ -87,12 +90,13 @@ impl MutationRounds {
         self.again.append(&mut self.waiting);
     }
 
-    /// Whether the first round changed the object, so that there is a second one.
+    /// Returns whether the first round changed the object, in which case a second round follows.
     pub(super) fn is_changed(&self) -> bool {
         self.is_changed
     }
 
-    /// Begins the second round; the server may have changed the object in between.
+    /// Starts the second round. `changed` states whether the server modified the object between the
+    /// rounds.
     pub(super) fn next(&mut self, changed: bool) {
         if changed {
             self.changed();
@@ -101,22 +105,22 @@ impl MutationRounds {
     }
 }
 
-/// Gives back what a plugin took; nothing happens until it is awaited.
+/// A future that rolls back a plugin's charge. It does nothing until it is awaited.
 pub type GiveBack<'a> = BoxFuture<'a, ()>;
 
 /// An admission plugin.
 #[async_trait]
 pub trait Plugin: Debug + Send + Sync {
-    /// Looks at a creation, update or deletion before anything else is done.
+    /// Checks a create, update or delete request before any other processing.
     ///
-    /// *Errors*: 403, when this user may not do it.
+    /// *Errors*: 403 if the user may not perform the request.
     async fn check(&self, _registry: &Registry, _admission: Admission<'_>) -> Result<(), Status> {
         Ok(())
     }
 
-    /// Fills in a new object, or one that replaces the old one, before its own kind does.
+    /// Mutates an object on create or update, before the kind's own admission runs.
     ///
-    /// *Errors*: 403, when other objects forbid it.
+    /// *Errors*: 403 if other objects forbid the write.
     async fn fill(
         &self,
         _registry: &Registry,
@@ -127,16 +131,16 @@ pub trait Plugin: Debug + Send + Sync {
         Ok(())
     }
 
-    /// Whether users have configured rules for it, such as webhooks or policies. Only then are
-    /// [`Plugin::mutate`] and [`Plugin::review`] called.
+    /// Returns whether users have configured rules for this plugin, such as webhooks or policies.
+    /// [`Plugin::mutate`] and [`Plugin::review`] are called only if so.
     fn has_rules(&self, _registry: &Registry) -> bool {
         false
     }
 
-    /// Applies external mutations, after the built-in plugins and the kind have filled in the
+    /// Runs mutating webhooks or policies, after the built-in plugins and the kind have mutated the
     /// object.
     ///
-    /// *Errors*: they refuse the request, or cannot be asked.
+    /// *Errors*: a webhook or policy rejects the request, or cannot be called.
     async fn mutate(
         &self,
         _registry: &Registry,
@@ -145,14 +149,14 @@ pub trait Plugin: Debug + Send + Sync {
         Ok(())
     }
 
-    /// Whether [`Plugin::check_valid`] has something to say of a resource's objects.
+    /// Returns whether [`Plugin::check_valid`] applies to the objects of a resource.
     fn concerns(&self, _row: &ServedResource) -> bool {
         false
     }
 
-    /// Looks at an object that is complete and valid, before it is stored. Returns warnings.
+    /// Checks a complete and valid object before it is stored, and returns warnings.
     ///
-    /// *Errors*: 403, when there must be no such object.
+    /// *Errors*: 403 if the object is not allowed.
     async fn check_valid(
         &self,
         _registry: &Registry,
@@ -161,9 +165,10 @@ pub trait Plugin: Debug + Send + Sync {
         Ok(Vec::new())
     }
 
-    /// Runs external checks on an object that is complete and valid, or about to be deleted.
+    /// Runs validating webhooks or policies on an object that is complete and valid, or is about to
+    /// be deleted.
     ///
-    /// *Errors*: they refuse the request, or cannot be asked.
+    /// *Errors*: a webhook or policy rejects the request, or cannot be called.
     async fn review(
         &self,
         _registry: &Registry,
@@ -178,10 +183,10 @@ pub trait Plugin: Debug + Send + Sync {
         Vec::new()
     }
 
-    /// Takes for an object what objects share, as the last before it is stored. For a dry run it
-    /// only looks whether there is enough.
+    /// Charges the object against shared limits such as quotas. Runs last before the write. A dry
+    /// run only checks that enough is available.
     ///
-    /// *Errors*: 403, when there is not; nothing is taken then.
+    /// *Errors*: 403 if a limit would be exceeded, in which case nothing is charged.
     async fn charge<'a>(
         &'a self,
         _registry: &'a Registry,
@@ -192,11 +197,11 @@ pub trait Plugin: Debug + Send + Sync {
     }
 }
 
-/// What the plugins took for an object.
+/// The charges that the plugins made for one object.
 pub(super) struct PluginCharges<'a>(Vec<GiveBack<'a>>);
 
 impl PluginCharges<'_> {
-    /// Gives it back, if the object is known not to be stored.
+    /// Rolls back the charges if the object is known not to have been stored.
     pub(super) async fn settle(self, is_stored: Option<bool>) {
         if is_stored == Some(false) {
             for give_back in self.0 {
@@ -207,7 +212,7 @@ impl PluginCharges<'_> {
 }
 
 impl Registry {
-    /// Asks all plugins.
+    /// Runs the initial check of every plugin.
     pub(super) async fn check_plugins(&self, admission: Admission<'_>) -> Result<(), Status> {
         for plugin in self.plugins() {
             plugin.check(self, admission).await?;
@@ -215,12 +220,12 @@ impl Registry {
         Ok(())
     }
 
-    /// Whether any webhook or policy may have to see a request.
+    /// Returns whether any webhook or policy may need to see the request.
     pub(super) fn has_rules_for(&self, context: &RequestContext) -> bool {
         !context.is_admitted && self.plugins().iter().any(|plugin| plugin.has_rules(self))
     }
 
-    /// Lets others change an object, in one round.
+    /// Runs one round of mutating webhooks and policies.
     pub(super) async fn mutate(&self, mutation: &mut Mutation<'_>) -> Result<(), Status> {
         for plugin in self.plugins() {
             if plugin.has_rules(self) {
@@ -230,7 +235,7 @@ impl Registry {
         Ok(())
     }
 
-    /// Lets others refuse what is about to be done.
+    /// Runs the validating webhooks and policies, which may reject the request.
     pub(crate) async fn review(
         &self,
         admission: Admission<'_>,
@@ -247,12 +252,13 @@ impl Registry {
         Ok(())
     }
 
-    /// Metrics of the plugins.
+    /// Returns the metrics of all plugins.
     pub(crate) fn plugin_metrics(&self) -> Vec<MetricFamily> {
         self.plugins().iter().flat_map(|plugin| plugin.metrics()).collect()
     }
 
-    /// Asks the plugins that look at valid objects of the resource.
+    /// Runs the plugins that check valid objects of the target resource, and returns their
+    /// warnings.
     pub(super) async fn check_valid(
         &self,
         admission: Admission<'_>,
@@ -267,7 +273,7 @@ impl Registry {
         Ok(warnings)
     }
 
-    /// Lets the plugins take what objects share.
+    /// Lets every plugin charge the object against shared limits such as quotas.
     pub(super) async fn charge(
         &self,
         admission: Admission<'_>,

@@ -1,7 +1,7 @@
-//! What the registry makes of an object before it is stored: system metadata, status and spec kept
-//! apart, generations counted.
+//! Prepares an object for storage: sets the system metadata, keeps spec and status updates
+//! separate, and increments the generation.
 //!
-//! Invariant: these are pure functions of the row, the new object and the old one.
+//! Invariant: these steps are pure functions of the resource, the new object and the old object.
 
 use std::collections::HashSet;
 
@@ -15,7 +15,8 @@ use super::served_resource::ServedResource;
 use super::serving::Registry;
 use crate::status::Status;
 
-/// Checks the body's namespace against the request's; fills it in if it is missing.
+/// Checks the namespace in the body against the namespace of the request, and fills it in if it is
+/// missing.
 pub(crate) fn check_namespace(
     row: &ServedResource,
     namespace: &str,
@@ -61,7 +62,7 @@ pub(crate) fn drop_double_owners(object: &mut Value) -> Option<String> {
     ))
 }
 
-/// The name in the body of an update must be that of the URL.
+/// Checks that the name in the body of an update matches the name in the URL.
 pub(crate) fn check_name(name: &str, object: &Value) -> Result<(), Status> {
     let given = object::text(object, "name");
     if given.is_empty() {
@@ -75,23 +76,24 @@ pub(crate) fn check_name(name: &str, object: &Value) -> Result<(), Status> {
     Ok(())
 }
 
-/// The body of an update has no name.
+/// Returns the error for an update whose body has no name.
 pub(crate) fn undeterminable(name: &str) -> Status {
     Status::bad_request(format!(
         "the name of the object ({name} based on URL) was undeterminable: name must be provided"
     ))
 }
 
-/// What of the metadata of a new object only the server says.
+/// The metadata fields that only the server may set on a new object.
 const SYSTEM_METADATA: [&str; 5] =
     ["creationTimestamp", "deletionGracePeriodSeconds", "deletionTimestamp", "selfLink", "uid"];
 
-/// Drops what a client says of a new object that only the server can say.
+/// Removes the server-controlled metadata that a client set on a new object.
 pub(crate) fn drop_system_metadata(object: &mut Value) {
     object::metadata_mut(object).retain(|field, _| !SYSTEM_METADATA.contains(&field.as_str()));
 }
 
-/// Gives a new object its uid, its time and, where it is asked to be generated, its name.
+/// Sets the UID and the creation timestamp of a new object, and generates its name if
+/// `generateName` requests that.
 pub(crate) fn fill_system_metadata(seams: &Seams, object: &mut Value) {
     drop_system_metadata(object);
     object::set(object, "creationTimestamp", Value::from(seams.now_text()));
@@ -103,7 +105,7 @@ pub(crate) fn fill_system_metadata(seams: &Seams, object: &mut Value) {
 }
 
 impl Registry {
-    /// Prepares a new object: first the generic steps, then the kind's own.
+    /// Prepares a new object by running the generic steps and then the kind's hook.
     pub(crate) fn prepare_create(
         &self,
         row: &ServedResource,
@@ -122,7 +124,8 @@ impl Registry {
         self.normalize_stored(row, new)
     }
 
-    /// The same for an object that replaces another through the resource itself.
+    /// Prepares an update through the main resource by running the generic steps and the kind's
+    /// hook.
     pub(crate) fn prepare_update(
         &self,
         row: &ServedResource,
@@ -140,7 +143,8 @@ impl Registry {
         Ok(())
     }
 
-    /// The same for one that replaces another through its status.
+    /// Prepares an update through the `status` subresource, keeping all other top-level fields from
+    /// the old object.
     pub(crate) fn prepare_status(
         &self,
         row: &ServedResource,
@@ -176,7 +180,7 @@ impl Registry {
         Ok(())
     }
 
-    /// Brings an object of the stored version into its canonical form.
+    /// Normalizes an object in the stored version to its canonical form.
     pub(crate) fn normalize_stored(
         &self,
         row: &ServedResource,
@@ -189,20 +193,21 @@ impl Registry {
     }
 }
 
-/// Counts the change, where the row says that it is one.
+/// Increments the generation if the resource's rule counts this change.
 pub(crate) fn count_generation(row: &ServedResource, new: &mut Value, old: &Value) {
     if counts(row.rule.generation, new, old) {
         next_generation(new, old);
     }
 }
 
-/// The new object is the next generation of the old one.
+/// Sets the generation of `new` to the generation of `old` plus one.
 pub(crate) fn next_generation(new: &mut Value, old: &Value) {
     let next = object::integer(old, "generation").unwrap_or(0).saturating_add(1);
     object::set(new, "generation", Value::from(next));
 }
 
-/// What no update changes. What a client may not change either is left for validation to refuse.
+/// Restores the metadata that no update changes. Other changes that a client may not make are left
+/// for validation to reject.
 pub(crate) fn keep_system_metadata(new: &mut Value, old: &Value) {
     if object::text(new, "uid").is_empty() {
         object::keep(new, old, "uid");
@@ -244,7 +249,7 @@ fn counts(rule: Generation, new: &Value, old: &Value) -> bool {
     }
 }
 
-/// All members but the metadata, the status, and the type.
+/// Returns all top-level fields except `metadata`, `status`, `kind` and `apiVersion`.
 fn content(object: &Value) -> Vec<(&String, &Value)> {
     let apart = ["metadata", "status", "kind", "apiVersion"];
     let members = object.as_object().into_iter().flatten();

@@ -1,4 +1,4 @@
-//! Get, list and watch: options and selectors read, the rest is the cache's.
+//! Get, list and watch: parses the options and selectors, and delegates the rest to the cache.
 
 use std::time::Duration;
 
@@ -11,10 +11,12 @@ use crate::cache::{ListPage, ListQuery, Match, Object, Selection, WatchQuery, Wa
 use crate::selector::{FieldLabels, Lookup, Selector};
 use crate::status::Status;
 
-/// How long a watch lasts at least when the client does not say; at most twice as long.
+/// The minimum duration of a watch for which the client sets no timeout. The actual duration is
+/// random, up to twice this value.
 const WATCH_SECONDS_MIN: u64 = 1800;
 
-/// Over a century. A longer timeout could overflow the clock.
+/// The maximum timeout of a watch, which is over a century. A longer timeout could overflow the
+/// clock.
 const WATCH_SECONDS_MAX: u64 = 1 << 32;
 
 impl Registry {
@@ -37,7 +39,8 @@ impl Registry {
         }
     }
 
-    /// Waits until the cache has the revision that a get names. *Errors*: those of the get.
+    /// Waits until the cache has reached the `resourceVersion` of a get request. *Errors*: the same
+    /// as for the get itself.
     pub(crate) async fn wait_for_version(
         &self,
         target: &Target,
@@ -80,8 +83,8 @@ impl Registry {
         Ok(listed)
     }
 
-    /// Fails as a get does if a list or watch is of one object, and that is unreadable. A kubelet
-    /// would otherwise take its Secret for missing.
+    /// Fails like a get if a list or watch selects a single object by name and that object is
+    /// unreadable. A kubelet would otherwise conclude that its Secret does not exist.
     fn check_named(&self, row: &ServedResource, asked: &ReadScope) -> Result<(), Status> {
         if asked.name.is_none() || (row.namespaced() && asked.namespace.is_none()) {
             return Ok(());
@@ -98,7 +101,7 @@ impl Registry {
         let asked = ReadScope::read(target, options)?;
         self.check_named(row, &asked)?;
         let seconds = match options.timeout_seconds {
-            // Compat: nothing is a timeout that the client did not choose.
+            // Compat: a timeout of zero is treated as unset, so the server chooses the timeout.
             None | Some(0) => WATCH_SECONDS_MIN + self.seams().entropy.next() % WATCH_SECONDS_MIN,
             Some(seconds) => u64::try_from(seconds).unwrap_or(0).min(WATCH_SECONDS_MAX),
         };
@@ -117,7 +120,7 @@ impl Registry {
     }
 }
 
-/// What a list or watch is of.
+/// The objects that a list or watch selects.
 struct ReadScope {
     namespace: Option<String>,
     name: Option<String>,

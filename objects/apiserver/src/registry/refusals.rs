@@ -1,4 +1,4 @@
-//! Errors of the storage, of the cache and of patches, as the API says them.
+//! Converts storage, cache and patch errors to API `Status` errors.
 
 use schema::Value;
 use schema::patch::{PatchError, PatchErrorClass};
@@ -9,7 +9,7 @@ use crate::cache::CacheError;
 use crate::status::{Details, FieldErrors, FieldPath, Reason, Status};
 use crate::storage::StorageError;
 
-/// An error of the storage during a verb (`get`, `update` …) on a resource.
+/// Converts a storage error that occurred during a verb, such as `get` or `update`, on a resource.
 pub(crate) fn of_storage(row: &ServedResource, verb: &str, error: &StorageError) -> Status {
     match error {
         StorageError::Unavailable { .. } => {
@@ -27,20 +27,22 @@ pub(crate) fn of_storage(row: &ServedResource, verb: &str, error: &StorageError)
     }
 }
 
-/// Whether the store refused a write for its size, in etcd's words or in those of gRPC.
+/// Returns whether the store rejected a write as too large, judging by the message of etcd or of
+/// gRPC.
 pub(crate) fn is_too_large(refusal: &Status) -> bool {
     let words = ["etcdserver: request is too large", "message larger than max"];
     refusal.code == 500 && words.iter().any(|words| refusal.message.contains(words))
 }
 
-/// 403 of an admission plugin, with the name that the object has or will begin with.
+/// Builds the 403 error of an admission plugin. The error names the object by its `name` or
+/// `generateName`.
 pub(crate) fn of_admission(row: &ServedResource, object: &Value, why: &str) -> Status {
     let names = ["name", "generateName"].map(|field| object::text(object, field));
     let name = names.into_iter().find(|name| !name.is_empty()).unwrap_or("Unknown");
     Status::forbidden(row.group(), row.plural(), name, why)
 }
 
-/// An error of the cache during a verb on a resource.
+/// Converts a cache error that occurred during a verb on a resource.
 pub(crate) fn of_cache(row: &ServedResource, verb: &str, error: CacheError) -> Status {
     let text = error.to_string();
     match error {
@@ -66,13 +68,13 @@ pub(crate) fn of_cache(row: &ServedResource, verb: &str, error: CacheError) -> S
     }
 }
 
-/// An event that ends a watch, as the error it is.
+/// Converts the cache error that ended a watch.
 #[must_use]
 pub fn of_watch(row: &ServedResource, error: CacheError) -> Status {
     of_cache(row, "watch", error)
 }
 
-/// A patch that was not done.
+/// Converts the error from a patch that could not be parsed or applied.
 pub(crate) fn of_patch(error: PatchError) -> Status {
     match error.class {
         PatchErrorClass::BadRequest => Status::bad_request(error.message),
@@ -88,14 +90,14 @@ pub(crate) fn of_patch(error: PatchError) -> Status {
     }
 }
 
-/// The error for an invalid patch result; it quotes the result.
+/// Builds the error for an invalid patch result. The error quotes `value`.
 pub(crate) fn invalid_patch(value: &str, detail: &str) -> Status {
     let mut errors = FieldErrors::new();
     errors.invalid(&FieldPath::new("patch"), value, detail);
     Status::invalid("", "", "", errors)
 }
 
-/// The error for an unsupported patch media type.
+/// Builds the error for an unsupported patch media type.
 pub(crate) fn unsupported_patch() -> Status {
     Status {
         details: Some(Box::<Details>::default()),
@@ -103,7 +105,7 @@ pub(crate) fn unsupported_patch() -> Status {
     }
 }
 
-/// 422 for a custom object of another kind than its resource.
+/// Builds the 422 error for a custom object whose kind does not match its resource.
 pub(crate) fn other_custom_kind(wanted: &BodyType, kind: &str, name: &str) -> Status {
     let mut errors = FieldErrors::new();
     errors.invalid(&FieldPath::new("kind"), kind, format!("must be {}", wanted.kind));
@@ -119,8 +121,8 @@ pub(crate) fn unknown_outcome(verb: &str, cause: impl std::fmt::Display) -> Stat
     Status::unknown(format!("{UNKNOWN_OUTCOME}{verb} is not known: {cause}"))
 }
 
-/// Whether a write is stored, by how it ended. After a timeout that is not known (`None`), and what
-/// the object would have must stay taken.
+/// Returns whether a write was stored, given its result. After a timeout the outcome is unknown
+/// (`None`), and the object's reservations must be kept.
 pub(crate) fn is_stored<T>(ended: &Result<T, Status>) -> Option<bool> {
     match ended {
         Ok(_) => Some(true),
@@ -130,7 +132,8 @@ pub(crate) fn is_stored<T>(ended: &Result<T, Status>) -> Option<bool> {
     }
 }
 
-/// Objects that no key opens. A list names each of them as a cause.
+/// Builds the error for objects that cannot be decrypted. For a list, the error has one cause per
+/// object.
 fn of_unreadable(row: &ServedResource, verb: &str, values: &[(String, String)]) -> Status {
     let sentence = |(key, why): &(String, String)| {
         format!(

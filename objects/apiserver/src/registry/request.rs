@@ -1,6 +1,6 @@
-//! The inputs and results of verbs.
+//! The inputs and results of the registry's verbs.
 //!
-//! Must not know: how requests are read or answers written.
+//! Must not know: how requests are parsed or how responses are written.
 
 use std::sync::Arc;
 
@@ -16,81 +16,88 @@ use crate::access::user::User;
 use crate::audit::Annotations;
 use crate::status::Status;
 
-/// What surrounds a request.
+/// The per-request information that accompanies a verb, such as the user and the collected
+/// warnings.
 #[derive(Debug, Clone, Default)]
 pub struct RequestContext {
     /// The requesting user.
     pub user: Arc<User>,
     /// The client's `User-Agent`; its first part is the default field manager.
     pub user_agent: String,
-    /// The verb that was authorized, such as `patch`; empty for the server's own writes.
+    /// The verb that was authorized, such as `patch`. Empty for the server's own writes.
     pub(crate) verb: String,
-    /// For additional permission checks; with `None` all such checks fail.
+    /// The authorizers for additional permission checks. If `None`, all such checks fail.
     pub(crate) authorizers: Option<Arc<Authorizers>>,
-    /// Where something is added to the events of the audit log; none for what is not recorded.
+    /// The annotations of the request's audit events. `None` if the request is not audited.
     pub(crate) annotations: Option<Annotations>,
-    /// Warnings that the client gets with the response.
+    /// The warnings to send with the response.
     pub(crate) warnings: Warnings,
-    /// The verb's options as untyped JSON, for admission; null if it has no options.
+    /// The verb's options as untyped JSON, for admission. Null if the verb has no options.
     pub(crate) options: Arc<Value>,
-    /// Whether webhooks are skipped: for the server's own writes, and for what a request
-    /// entails that was admitted as a whole.
+    /// Whether webhooks are skipped. This is set for the server's own writes, and for follow-up
+    /// writes of a request that has already been admitted.
     pub(crate) is_admitted: bool,
-    /// Whether it deletes a collection. Compat: webhooks and policies then get no name.
+    /// Whether the request deletes a collection. Compat: webhooks and policies then receive no
+    /// object name.
     pub(crate) omits_name: bool,
-    /// Whether it is an update without a resourceVersion. Compat: mutations see none either.
+    /// Whether the request is an update without a `resourceVersion`. Compat: mutating admission
+    /// then sees none either.
     pub(crate) omits_version: bool,
 }
 
-/// Texts for `Warning` headers that a request was given on its way; clones share them.
+/// The messages for `Warning` headers that were collected while handling a request. Clones share
+/// the list.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct Warnings(Arc<Mutex<Vec<String>>>);
 
 impl Warnings {
-    /// Adds some. The answer carries each text once, also when a write begins again and adds it
-    /// again.
+    /// Adds warnings. The response carries each message only once, even if a retried write adds the
+    /// message again.
     pub(crate) fn add(&self, texts: &[String]) {
         if !texts.is_empty() {
             self.0.lock().extend_from_slice(texts);
         }
     }
 
-    /// All of them, in order.
+    /// Returns all warnings, in order.
     pub(crate) fn all(&self) -> Vec<String> {
         self.0.lock().clone()
     }
 }
 
-/// What a request is about.
+/// The resource, object and subresource that a request targets.
 #[derive(Debug, Clone)]
 pub struct Target {
-    /// The row, of the version asked for.
+    /// The resource, in the requested version.
     pub resource: Arc<ServedResource>,
-    /// The namespace of the path; empty for cluster resources and for lists over all namespaces.
+    /// The namespace from the path. Empty for cluster-scoped resources and for lists across all
+    /// namespaces.
     pub namespace: String,
-    /// The name of the path; empty for collections and creations.
+    /// The object name from the path. Empty for collections and for creates.
     pub name: String,
-    /// The subresource, as `status`.
+    /// The subresource, such as `status`.
     pub subresource: Option<String>,
 }
 
 impl Target {
-    /// Whether it is a connection into the object, of which admission sees the options.
+    /// Returns whether the request connects to the object, as `exec` does. Admission sees the
+    /// options of such a request.
     pub(crate) fn is_connection(&self) -> bool {
         matches!(self.subresource.as_deref(), Some("attach" | "exec" | "portforward" | "proxy"))
     }
 
-    /// Whether the object would be in a namespace and none is named.
+    /// Returns whether the resource is namespaced but the request names no namespace.
     pub(crate) fn lacks_namespace(&self) -> bool {
         self.resource.namespaced() && self.namespace.is_empty()
     }
 
-    /// Whether what is created here is stored as it is: a binding or an eviction is not.
+    /// Returns whether an object posted to this target is stored as it is. A binding or an eviction
+    /// is not.
     pub(crate) fn is_stored(&self) -> bool {
         self.subresource.is_none() && self.resource.facts.has_verb("get")
     }
 
-    /// *Errors*: 400 for an object of no namespace where it must have one.
+    /// Checks that a request for a namespaced object names a namespace. *Errors*: 400.
     pub(crate) fn check_namespace(&self) -> Result<(), Status> {
         if !self.name.is_empty() && self.lacks_namespace() {
             return Err(Status::bad_request("Namespace parameter required."));
@@ -99,27 +106,29 @@ impl Target {
     }
 }
 
-/// A request's body: decoded and normalised, with what strict decoding found.
+/// A decoded and normalized request body, with the findings of strict decoding.
 #[derive(Debug, Clone, Default)]
 pub struct Input {
-    /// The object, with `apiVersion` and `kind` checked by the decoder. Null for no body.
+    /// The object, whose `apiVersion` and `kind` the decoder has checked. Null if the request has
+    /// no body.
     pub value: Value,
-    /// Findings as `unknown field "spec.foo"`, in the order of the real one.
+    /// The findings of strict decoding, such as `unknown field "spec.foo"`, in kube-apiserver's
+    /// order.
     pub findings: Vec<String>,
-    /// Its lists and maps that came empty.
+    /// The lists and maps that the client sent empty.
     pub empty_parts: Vec<EmptyPart>,
 }
 
-/// A POST to a resource or to a subresource.
+/// A POST request to a resource or to a subresource.
 #[derive(Debug)]
 pub struct Creation<'a> {
     /// The request's context.
     pub context: &'a RequestContext,
-    /// Where it is sent to.
+    /// The target of the request.
     pub target: &'a Target,
-    /// What is sent.
+    /// The request body.
     pub input: Input,
-    /// What the query says.
+    /// The options from the query.
     pub options: &'a CreateOptions,
 }
 
@@ -139,7 +148,7 @@ pub enum PatchKind {
 }
 
 impl PatchKind {
-    /// The kind of a media type, parameters cut off.
+    /// Returns the patch kind for a media type without parameters.
     #[must_use]
     pub fn of_media_type(media_type: &str) -> Option<Self> {
         Some(match media_type {
@@ -153,21 +162,21 @@ impl PatchKind {
     }
 }
 
-/// What a verb answers.
+/// The successful response of a verb.
 #[derive(Debug, Clone)]
 pub struct VerbAnswer {
-    /// The HTTP status code: 200 or 201, 202 for a deletion under way where asked so.
+    /// The HTTP status code: 200, 201, or 202 for a pending deletion with `orphanDependents=false`.
     pub code: u16,
-    /// The answer itself.
+    /// The response body.
     pub body: Body,
-    /// Texts for `Warning` headers, in order.
+    /// The messages for `Warning` headers, in order.
     pub warnings: Vec<String>,
 }
 
-/// The body of an answer.
+/// The body of a response.
 #[derive(Debug, Clone)]
 pub enum Body {
-    /// One object as JSON, in the version asked for, with `kind`, `apiVersion` and
+    /// One object as JSON in the requested version, with `kind`, `apiVersion` and
     /// `metadata.resourceVersion`.
     Object(Bytes),
     /// A `Status` that reports success, as JSON.
@@ -175,7 +184,7 @@ pub enum Body {
 }
 
 impl Body {
-    /// The JSON.
+    /// Returns the JSON of the body.
     #[must_use]
     pub fn bytes(&self) -> &Bytes {
         match self {
@@ -185,19 +194,19 @@ impl Body {
 }
 
 impl VerbAnswer {
-    /// 200 with an object.
+    /// Creates a 200 response with an object.
     #[must_use]
     pub fn object(bytes: Bytes) -> Self {
         Self { code: 200, body: Body::Object(bytes), warnings: Vec::new() }
     }
 
-    /// A success report.
+    /// Creates a response with a `Status` that reports success.
     #[must_use]
     pub fn status(code: u16, bytes: Vec<u8>) -> Self {
         Self { code, body: Body::Status(bytes.into()), warnings: Vec::new() }
     }
 
-    /// The same with another code.
+    /// Replaces the status code.
     #[must_use]
     pub fn with_code(mut self, code: u16) -> Self {
         self.code = code;

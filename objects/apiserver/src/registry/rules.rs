@@ -1,7 +1,7 @@
-//! Special rules of a resource that the schema cannot express.
+//! The special rules of a resource that its schema cannot express.
 //!
-//! Invariant: a rule is data and pointers to behaviour, never a verb. Must not know: which kind has
-//! which.
+//! Invariant: a rule consists of data and function pointers, and never implements a verb. Must not
+//! know: which kind has which rule.
 //!
 //! *Source*: the strategies of kube-apiserver 1.37.0.
 
@@ -12,62 +12,64 @@ use schema::apply::Mask;
 use crate::cache::Extract;
 use crate::selector::FieldLabels;
 
-/// Which default a deletion has when neither the client nor a finalizer says.
+/// The propagation policy of a deletion if neither the client nor a finalizer specifies one.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum DefaultPropagation {
-    /// Dependents are deleted by the garbage collector afterwards.
+    /// The garbage collector deletes the dependents afterwards.
     Background,
-    /// Dependents are set free.
+    /// The dependents are orphaned and not deleted.
     Orphan,
-    /// The garbage collector does not look at these objects: no finalizers of its are set.
+    /// The garbage collector ignores these objects, so its finalizers are never set.
     Unsupported,
 }
 
-/// Which changes count as a new generation.
+/// The changes that increment `metadata.generation`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Generation {
-    /// Not counted.
+    /// The resource has no generation.
     Uncounted,
-    /// 1 from the creation on.
+    /// The generation is set to 1 on creation and is never incremented.
     First,
-    /// A change of the spec.
+    /// A change to the spec increments the generation.
     Spec,
-    /// The same, but nothing is counted before the first.
+    /// A change to the spec increments the generation, but the generation is unset until the first
+    /// such change.
     SpecFromNone,
-    /// A change of the spec or of the annotations.
+    /// A change to the spec or to the annotations increments the generation.
     SpecOrAnnotations,
-    /// A change of anything but the metadata and the status.
+    /// A change to anything except the metadata and the status increments the generation.
     Content,
-    /// A change of anything but the metadata.
+    /// A change to anything except the metadata increments the generation.
     Everything,
-    /// A change of anything but the status and what the server fills in the metadata; labels,
-    /// annotations and owners count.
+    /// A change to the labels, or to anything except the metadata and the status, increments the
+    /// generation.
     ContentOrLabels,
 }
 
-/// What a write to the status subresource keeps of the old metadata.
+/// The metadata that a write to the status subresource keeps from the old object.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum StatusMetadata {
-    /// Nothing: metadata may be changed.
+    /// Nothing is kept, so a status write may change the metadata.
     Free,
-    /// The labels.
+    /// The old labels are kept.
     KeepLabels,
-    /// The owner references.
+    /// The old owner references are kept.
     KeepOwners,
-    /// All that a client may set.
+    /// All metadata that a client can set is kept.
     KeepAll,
 }
 
 /// Whether a deletion waits for the object to be shut down.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Grace {
-    /// They do not.
+    /// Deletions have no grace period.
     None,
-    /// They wait for the node the object is on, as long as the object or the client says.
+    /// Deletions wait for the object's node, for the grace period that the client or the object
+    /// specifies.
     Pod,
 }
 
-/// Where the scale of a kind is found.
+/// The form of the selector in a kind that has a `scale` subresource.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Scale {
     /// `spec.selector` is a label selector.
@@ -76,70 +78,76 @@ pub enum Scale {
     LabelMap,
 }
 
-/// What is special about a resource. See the fields.
+/// The special rules of one resource, such as its storage prefix and its update and delete
+/// semantics.
 #[derive(Clone, Copy, Debug)]
 pub struct ResourceRule {
-    /// Where objects are kept, below the storage's root; empty for the resource's own name.
+    /// The key prefix of the objects, below the storage root. Empty means the resource's plural
+    /// name.
     pub prefix: &'static str,
-    /// Whether an object without a name is given a uid for one.
+    /// Whether an object without a name gets a UUID as its name.
     pub named_by_uid: bool,
-    /// Whether an update may create.
+    /// Whether an update may create a missing object.
     pub create_on_update: bool,
-    /// Whether an update without a resourceVersion is taken.
+    /// Whether an update without a `resourceVersion` is accepted.
     pub unconditional_update: bool,
-    /// See [`DefaultPropagation`].
+    /// The default propagation policy. See [`DefaultPropagation`].
     pub propagation: DefaultPropagation,
-    /// Versions whose deletions orphan by default, whatever `propagation` says.
+    /// The versions in which deletions orphan dependents by default, overriding `propagation`.
     pub orphan_versions: &'static [&'static str],
     /// The warning for a deletion without a propagation policy.
     pub delete_warning: Option<&'static str>,
-    /// See [`Generation`].
+    /// The changes that increment the generation. See [`Generation`].
     pub generation: Generation,
-    /// Whether an empty list or map that replaces none is a change. Compat: some of the real one's
-    /// comparisons find that it is.
+    /// Whether replacing an absent list or map with an empty one counts as a change. Compat: some
+    /// of kube-apiserver's comparisons treat it as a change.
     pub counts_empty_parts: bool,
-    /// Lists that get a default if they are missing and are refused if they are sent empty: the
-    /// path and the message of each.
+    /// The lists that get a default if they are missing but are rejected if they are sent empty,
+    /// each as a path and an error message.
     pub non_empty_lists: &'static [(&'static str, &'static str)],
-    /// Whether the first update of an object is written even if it changes nothing. Compat: the
-    /// real one stores the new object without a default of its status, which that update adds.
+    /// Whether the first update of an object is written even if it changes nothing. Compat:
+    /// kube-apiserver stores the new object without a default in its status, and the first update
+    /// adds that default.
     pub writes_first_update: bool,
-    /// Whether a status given on creation is kept; else it is dropped where the resource has a
-    /// status subresource.
+    /// Whether a status sent on create is kept. Otherwise the status is dropped if the resource has
+    /// a status subresource.
     pub status_on_create: bool,
-    /// See [`StatusMetadata`].
+    /// The metadata that a status write keeps. See [`StatusMetadata`].
     pub status_metadata: StatusMetadata,
-    /// Whether a deletion answers the deleted object instead of a report.
+    /// Whether a deletion returns the deleted object instead of a `Status`.
     pub returns_deleted: bool,
-    /// See [`Grace`].
+    /// Whether deletions have a grace period. See [`Grace`].
     pub grace: Grace,
-    /// Overrides the fields that a write may own, by subresource. The empty name is the resource
-    /// itself.
+    /// Overrides of the fields that a write may own, by subresource. The empty name stands for the
+    /// main resource.
     pub doors: &'static [(&'static str, Mask)],
-    /// How long an object lives after its last write.
+    /// The time after an object's last write at which the object expires.
     pub ttl: Option<Duration>,
-    /// The group version objects are stored in; empty for the preferred one.
+    /// The group and version in which objects are stored. Empty means the preferred version.
     pub stored: (&'static str, &'static str),
-    /// Fields by which objects may be selected.
+    /// The fields that field selectors may use.
     pub fields: FieldLabels<'static>,
-    /// Reads the selectable fields besides name and namespace, and those that admission looks for.
+    /// Extracts the selectable fields other than name and namespace, and the fields that admission
+    /// needs.
     pub extract: Option<Extract>,
-    /// See [`Scale`].
+    /// The form of the selector for the `scale` subresource. See [`Scale`].
     pub scale: Option<Scale>,
-    /// Whether objects are namespaces: they are deleted in two phases, by `spec.finalizers`.
+    /// Whether the objects are namespaces, which are deleted in two phases using `spec.finalizers`.
     pub is_namespace: bool,
-    /// Whether objects are stored with Go's escapes for `<`, `>` and `&`. kube-apiserver keeps the
-    /// bytes of embedded JSON, and Kubernetes compares those of this kind with Go's encoding.
+    /// Whether objects are stored with Go's escapes for `<`, `>` and `&`. kube-apiserver preserves
+    /// the bytes of embedded JSON, and for this kind Kubernetes compares those bytes with Go's
+    /// encoding.
     pub needs_go_escapes: bool,
-    /// An annotation that the real one's internal form has as a field, and its zero value: tables
-    /// and metadata alone, which are made from that form, are without it.
+    /// An annotation that is a field in kube-apiserver's internal type, together with its zero
+    /// value. Tables and metadata-only responses are built from the internal type, so they omit the
+    /// annotation.
     pub internal_annotation: Option<(&'static str, &'static str)>,
-    /// A JSON pointer to the labels that an object without labels of its own gets.
+    /// A JSON pointer to the labels that are copied to an object that has no labels of its own.
     pub default_labels: Option<&'static str>,
 }
 
 impl ResourceRule {
-    /// The rule of a resource that is special in nothing.
+    /// The rules of a resource without any special behaviour.
     pub(crate) const BASE: Self = Self {
         prefix: "",
         named_by_uid: false,

@@ -1,6 +1,8 @@
-//! The `scale` subresource: how many replicas are wanted and there, and which pods they are.
+//! The `scale` subresource, which exposes an object's desired and observed replica counts and its
+//! pod selector.
 //!
-//! Must not know: which kinds have it; their rows say how their selector is written.
+//! Must not know: which kinds have this subresource. Each resource's rule states the form of its
+//! selector.
 
 use schema::Value;
 use serde_json::json;
@@ -69,7 +71,7 @@ impl Registry {
         Ok(answer)
     }
 
-    /// Changes an object by what `make` makes of its scale.
+    /// Updates an object through its `Scale`. `make` computes the new `Scale` from the current one.
     pub(super) async fn change_scale<F>(
         &self,
         context: &RequestContext,
@@ -136,7 +138,7 @@ fn answer(target: &Target, object: &Value, revision: Revision) -> bytes::Bytes {
     object::answer(&scale, KIND, API_VERSION, revision)
 }
 
-/// The scale of an object.
+/// Builds the `Scale` of an object.
 pub(super) fn scale_of(target: &Target, object: &Value, revision: Revision) -> Value {
     let metadata = &object["metadata"];
     let custom = target.resource.custom.as_ref().and_then(|rules| rules.scale.as_ref());
@@ -172,8 +174,8 @@ fn scale(metadata: &Value, revision: Revision, spec: Value, status: Value) -> Va
     scale
 }
 
-/// Compat: a patch that changes the uid is a conflict over the scale itself; an update is one over
-/// the object.
+/// Rejects a patch that changes the UID. Compat: for a patch, the conflict error names the `scale`
+/// subresource, whereas for an update it names the parent resource.
 fn check_patched_uid(target: &Target, scale: &Value, current: &Current) -> Result<(), Status> {
     let (wanted, there) = (object::text(scale, "uid"), object::text(&current.value, "uid"));
     if wanted.is_empty() || wanted == there {
@@ -186,7 +188,7 @@ fn check_patched_uid(target: &Target, scale: &Value, current: &Current) -> Resul
     Err(Status::conflict(row.group(), &kind, &target.name, &why))
 }
 
-/// The object with the replicas of a scale.
+/// Returns the current object with the replica count from `scale`.
 fn scaled(target: &Target, scale: &Value, current: &Current) -> Result<UpdatedObject, Status> {
     let replicas = scale["spec"]["replicas"].as_i64().unwrap_or(0);
     if replicas < 0 {
@@ -207,7 +209,7 @@ fn scaled(target: &Target, scale: &Value, current: &Current) -> Result<UpdatedOb
     Ok((object, Vec::new()))
 }
 
-/// Writes into an object how many replicas it wants.
+/// Sets the desired replica count of an object.
 pub(super) fn set_replicas(target: &Target, object: &mut Value, replicas: i64) {
     match target.resource.custom.as_ref().and_then(|rules| rules.scale.as_ref()) {
         Some(paths) => paths.write(object, replicas),
@@ -215,7 +217,7 @@ pub(super) fn set_replicas(target: &Target, object: &mut Value, replicas: i64) {
     }
 }
 
-/// The selector of an object as text; empty for none.
+/// Formats the selector of an object as a string. Returns an empty string if there is no selector.
 fn selector_text(form: Option<Scale>, selector: &Value) -> String {
     let parsed = match form {
         Some(Scale::LabelMap) => {

@@ -1,4 +1,4 @@
-//! What the registry takes from outside: the time and randomness.
+//! The registry's injectable dependencies: the clock and the random source.
 //!
 //! Invariant: no other file of the registry reads a clock or a random source.
 
@@ -7,19 +7,19 @@ use std::sync::Arc;
 use jiff::Timestamp;
 use rand::RngCore as _;
 
-/// The time of day.
+/// A source of wall-clock time.
 pub trait Clock: Send + Sync + 'static {
-    /// Now.
+    /// Returns the current time.
     fn now(&self) -> Timestamp;
 }
 
-/// Randomness for uids, name suffixes and allocations.
+/// A source of randomness for UIDs, name suffixes and allocations.
 pub trait Entropy: Send + Sync + 'static {
-    /// 64 random bits.
+    /// Returns 64 random bits.
     fn next(&self) -> u64;
 }
 
-/// The machine's clock.
+/// The system's wall clock.
 #[derive(Debug, Default, Clone, Copy)]
 pub struct SystemClock;
 
@@ -29,7 +29,7 @@ impl Clock for SystemClock {
     }
 }
 
-/// The machine's randomness.
+/// The system's random number generator.
 #[derive(Debug, Default, Clone, Copy)]
 pub struct SystemEntropy;
 
@@ -39,17 +39,17 @@ impl Entropy for SystemEntropy {
     }
 }
 
-/// The seams of one registry.
+/// The clock and the random source of a registry, which tests can replace.
 #[derive(Clone)]
 pub struct Seams {
-    /// The time.
+    /// The source of wall-clock time.
     pub clock: Arc<dyn Clock>,
-    /// Randomness.
+    /// The source of randomness.
     pub entropy: Arc<dyn Entropy>,
 }
 
 impl Default for Seams {
-    /// The machine's own.
+    /// Returns the system's clock and random number generator.
     fn default() -> Self {
         Self { clock: Arc::new(SystemClock), entropy: Arc::new(SystemEntropy) }
     }

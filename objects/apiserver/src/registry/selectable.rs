@@ -1,7 +1,7 @@
-//! Reads the fields of an object by which it can be selected besides its labels.
+//! Extracts the fields of an object that field selectors can match.
 //!
-//! Invariant: every supported field of a kind besides name and namespace is among what it reads, so
-//! that an absent one equals the empty text.
+//! Invariant: the result includes every supported field of a kind other than name and namespace, so
+//! that an absent field equals the empty string.
 
 use schema::Value;
 
@@ -11,7 +11,7 @@ pub(crate) const NAME_FIELD: &str = "metadata.name";
 
 pub(crate) const NAMESPACE_FIELD: &str = "metadata.namespace";
 
-/// A scalar under a path of dots, as a selector compares it.
+/// Returns the scalar at a dot-separated path, as the string that a selector compares.
 pub(crate) fn scalar(object: &Value, path: &str) -> String {
     let found = path.split('.').fold(object, |at, field| &at[field]);
     match found {
@@ -26,7 +26,7 @@ pub(crate) fn scalars(object: &Value, paths: &[&'static str]) -> Fields {
     paths.iter().map(|path| (*path, scalar(object, path))).collect()
 }
 
-/// The same with another text for what is absent.
+/// Returns a path and the scalar at that path, using `absent` if the value is missing or empty.
 pub(crate) fn scalar_or_absent(
     object: &Value,
     path: &'static str,

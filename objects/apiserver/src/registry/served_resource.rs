@@ -1,7 +1,7 @@
-//! A row: one resource in one version, as the generic verbs see it.
+//! The description of one resource in one version, as the generic verbs use it.
 //!
-//! Invariant: rows of one group and resource share one storage key and one rule; they differ in
-//! version, and so in the conversion to and from the stored form.
+//! Invariant: all versions of a resource share one storage key and one rule. They differ only in
+//! the version, and therefore in the conversion to and from the stored form.
 
 use std::sync::{Arc, OnceLock};
 
@@ -14,59 +14,60 @@ use super::kind::{Conversion, Hooks, Kind, Kinds, ObjectPart};
 use super::rules::ResourceRule;
 use crate::cache::Cache;
 
-/// The cache of a folder, created on first use.
+/// The cache for a storage prefix, created on first use.
 pub(super) type CacheSlot = OnceLock<Arc<Cache>>;
 
-/// Where the resources of a schema come from.
+/// The origin of a schema's resources.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum ResourceOrigin {
-    /// They are there from the start.
+    /// The resources are served from startup.
     BuiltIn,
-    /// They came later, and may go.
+    /// The resources were added at run time and may be removed again.
     Added,
 }
 
 /// One resource in one version.
 pub struct ServedResource {
-    /// What has its types.
+    /// The schema that contains the resource's types.
     pub schema: Arc<Schema>,
-    /// What discovery says of it.
+    /// The resource's discovery information.
     pub facts: Arc<ResourceFacts>,
-    /// The type of its objects, in this version.
+    /// The type of the objects in this version.
     pub type_id: TypeId,
-    /// What the facts cannot say.
+    /// The special rules that the discovery information cannot express.
     pub rule: &'static ResourceRule,
-    /// What its kind adds.
+    /// The hooks of the resource's kind.
     pub hooks: &'static Hooks,
-    /// How this version becomes the stored one and back, where its shape is another.
+    /// The conversion to and from the stored version, if this version has a different schema.
     pub conversion: Option<&'static Conversion>,
-    /// The subresources by which a part of an object is changed.
+    /// The subresources that update one part of an object.
     pub parts: &'static [ObjectPart],
-    /// What its kind does by looking at more than the written object.
+    /// The kind's logic that needs more than the written object.
     pub behaviour: &'static dyn Behaviour,
-    /// The group and version objects are stored in. For a custom resource they are the row's own:
-    /// its storage converts.
+    /// The group and version in which objects are stored. For a custom resource these are the
+    /// served group and version, because its storage does the conversion.
     pub stored: (Name, Name),
-    /// The type of objects as they are stored.
+    /// The type of the objects in the stored version.
     pub stored_type_id: TypeId,
-    /// The folder of the storage, as `/pods/`.
+    /// The key prefix in the storage, such as `/pods/`.
     pub folder: String,
-    /// What judges its objects, if they are custom resources.
+    /// The schema and validation rules, if this is a custom resource.
     pub(crate) custom: Option<Arc<CustomRules>>,
-    /// Shared by all rows over the folder; each version of a custom resource has its own.
+    /// The cache, shared by all resources with the same key prefix. Each version of a custom
+    /// resource has its own cache.
     pub(super) slot: Arc<CacheSlot>,
 }
 
 /// The type of a request's body.
 #[derive(Debug, Clone, Copy)]
 pub struct BodyType<'a> {
-    /// The group.
+    /// The API group of the body.
     pub group: &'a str,
-    /// The version.
+    /// The API version of the body, without the group.
     pub version: &'a str,
-    /// The kind.
+    /// The kind of the body.
     pub kind: &'a str,
-    /// The type in the schema.
+    /// The ID of the body's type in the schema.
     pub type_id: TypeId,
 }
 
@@ -77,8 +78,8 @@ impl std::fmt::Debug for ServedResource {
 }
 
 impl ServedResource {
-    /// The row of what discovery names; none when its kind is not in the schema or nothing of it
-    /// is stored.
+    /// Builds the description for a discovery entry. Returns `None` if the schema lacks the kind in
+    /// the served or the stored version.
     pub(super) fn new(
         schema: &Arc<Schema>,
         kinds: Kinds,
@@ -88,7 +89,7 @@ impl ServedResource {
         Self::of_kind(schema, kinds.get(&facts.group, &facts.kind), facts, standing)
     }
 
-    /// The row of one version of a custom resource.
+    /// Builds the description of one version of a custom resource.
     pub(super) fn custom(
         schema: &Arc<Schema>,
         facts: &Arc<ResourceFacts>,
@@ -114,7 +115,8 @@ impl ServedResource {
         };
         let folder = match (rule.prefix, standing) {
             ("", ResourceOrigin::BuiltIn) => format!("/{}/", facts.plural),
-            // Compat: what others call theirs may have the name of a built-in resource.
+            // Compat: include the group, because an added resource may have the same name as a
+            // built-in resource.
             ("", ResourceOrigin::Added) => format!("/{}/{}/", facts.group, facts.plural),
             (prefix, _) => format!("/{prefix}/"),
         };
@@ -135,57 +137,57 @@ impl ServedResource {
         })
     }
 
-    /// The group, empty for core.
+    /// Returns the API group, which is empty for the core group.
     #[must_use]
     pub fn group(&self) -> &str {
         &self.facts.group
     }
 
-    /// The name in paths.
+    /// Returns the plural name used in paths.
     #[must_use]
     pub fn plural(&self) -> &str {
         &self.facts.plural
     }
 
-    /// The kind.
+    /// Returns the kind of the resource's objects.
     #[must_use]
     pub fn kind(&self) -> &str {
         &self.facts.kind
     }
 
-    /// The kind of its lists.
+    /// Returns the kind of the resource's lists.
     #[must_use]
     pub fn list_kind(&self) -> String {
         self.schema.list_kind(&self.facts)
     }
 
-    /// Whether objects live in namespaces.
+    /// Returns whether the resource is namespaced.
     #[must_use]
     pub fn namespaced(&self) -> bool {
         self.facts.namespaced
     }
 
-    /// Whether the version served is the version stored.
+    /// Returns whether the served version is also the stored version.
     #[must_use]
     pub fn is_stored_version(&self) -> bool {
         self.stored.0 == self.facts.group && self.stored.1 == self.facts.version
     }
 
-    /// Whether the status is a part of its own.
+    /// Returns whether the resource has a `status` subresource.
     #[must_use]
     pub fn has_status(&self) -> bool {
         self.facts.subresource("status").is_some()
     }
 
-    /// The `apiVersion` of stored objects.
+    /// Returns the `apiVersion` of stored objects.
     #[must_use]
     pub fn stored_api_version(&self) -> String {
         let (group, version) = &self.stored;
         if group.is_empty() { version.to_string() } else { format!("{group}/{version}") }
     }
 
-    /// What a body sent to the resource, or to its subresource, must be; none if there is no such
-    /// subresource.
+    /// Returns the expected type of a request body for the resource or one of its subresources.
+    /// Returns `None` if the subresource does not exist.
     #[must_use]
     pub fn body_type(&self, subresource: Option<&str>) -> Option<BodyType<'_>> {
         let (group, version, kind) = match subresource {
@@ -199,7 +201,7 @@ impl ServedResource {
         Some(BodyType { group, version, kind, type_id })
     }
 
-    /// How the parts of its objects are merged by server-side apply.
+    /// Returns the schema that server-side apply uses to merge the resource's objects.
     #[must_use]
     pub fn layout(&self) -> Layout<'_> {
         match &self.custom {
@@ -208,13 +210,14 @@ impl ServedResource {
         }
     }
 
-    /// The rules by which a body is read that is a custom object, not its scale.
+    /// Returns the custom resource rules for decoding a body, or `None` if the body is not a custom
+    /// object, as with a `Scale`.
     #[must_use]
     pub fn rules_of(&self, body: &BodyType<'_>) -> Option<&CustomRules> {
         self.custom.as_deref().filter(|_| body.kind == self.kind())
     }
 
-    /// The storage key of an object.
+    /// Returns the storage key of an object.
     #[must_use]
     pub fn key(&self, namespace: &str, name: &str) -> String {
         if self.namespaced() {

@@ -1,7 +1,7 @@
-//! The registry itself: its rows, its storage, its caches, and the verbs as the door calls them.
+//! The registry type: its resources, storage and caches, and the verbs that the HTTP handlers call.
 //!
-//! Invariant: a request is answered with the resources that were served when it arrived, even if
-//! they change meanwhile.
+//! Invariant: a request is handled with the resources that were served when it arrived, even if
+//! they change in the meantime.
 
 use std::sync::Arc;
 
@@ -28,22 +28,23 @@ use crate::cache::{Cache, ListPage, ObjectShape, Restores, StoredReader, Watcher
 use crate::status::Status;
 use crate::storage::{Revision, Storage};
 
-/// How the registry is set up.
+/// The configuration of a registry.
 #[derive(Debug, Clone, Default)]
 pub struct RegistryOptions {
-    /// The range of service addresses, as `10.0.0.0/24`; empty for none, so that services get none.
+    /// The range for Service cluster IPs, such as `10.0.0.0/24`. If empty, Services get no cluster
+    /// IP.
     pub service_cidr: String,
-    /// Time and randomness.
+    /// The clock and the random source.
     pub seams: Seams,
-    /// Admission plugins that look at requests for objects of any kind, in their order.
+    /// The admission plugins that apply to objects of any kind, in the order in which they run.
     pub plugins: Vec<Arc<dyn Plugin>>,
-    /// Signs this cluster's tokens; `None` if no tokens are issued.
+    /// The issuer of service account tokens. `None` if no tokens are issued.
     pub issuer: Option<Arc<Issuer>>,
-    /// Admission plugins that do not run, by Kubernetes' names.
+    /// The Kubernetes names of the disabled admission plugins.
     pub plugins_off: Vec<String>,
 }
 
-/// The resources of the API over one storage.
+/// The implementation of all API resources on top of one storage.
 pub struct Registry {
     kinds: Kinds,
     storage: Arc<dyn Storage>,
@@ -53,7 +54,7 @@ pub struct Registry {
     issuer: Option<Arc<Issuer>>,
     plugins_off: Vec<String>,
     catalogue: ArcSwap<Catalogue>,
-    /// Held while the catalogue changes.
+    /// A lock that serializes changes to the catalogue.
     changing: Mutex<()>,
     restores: Restores,
 }
@@ -76,7 +77,7 @@ impl std::fmt::Debug for Registry {
 }
 
 impl Registry {
-    /// A registry of the built-in resources.
+    /// Creates a registry of the built-in resources.
     ///
     /// *Errors*: the service address range is invalid.
     pub fn new(
@@ -87,7 +88,7 @@ impl Registry {
         Self::of(Schema::builtin(), kinds, storage, options)
     }
 
-    /// A registry of the resources of a schema.
+    /// Creates a registry of the resources in `schema`.
     ///
     /// *Errors*: the service address range is invalid.
     pub fn of(
@@ -116,12 +117,12 @@ impl Registry {
         }))
     }
 
-    /// Fills the caches of all resources, and waits until they are.
+    /// Starts the caches of all resources and waits until they are filled.
     pub async fn ready(&self) {
         let catalogue = self.catalogue();
         let caches: Vec<_> = catalogue.resources().iter().map(|row| self.cache(row)).collect();
         for cache in caches {
-            // It gives up after a while each time; the store may need longer.
+            // Each wait times out after a few seconds, but the store may need longer.
             while cache.ready().await.is_err() {}
             // A rolling restart with a wrong key must stop at the first server.
             while cache.decrypts_nothing() {
@@ -130,9 +131,9 @@ impl Registry {
         }
     }
 
-    /// Serves the resources of one more schema, besides those that are served.
+    /// Starts serving the resources of `schema` in addition to the current resources.
     ///
-    /// *Errors*: one of their paths is taken; then none of them is served.
+    /// *Errors*: one of the new paths is already in use, in which case no resource is added.
     pub fn add(&self, schema: &Arc<Schema>) -> Result<(), PathTaken> {
         let _changing = self.changing.lock();
         let catalogue = self.catalogue.load().with(schema, self.kinds, ResourceOrigin::Added)?;
@@ -140,7 +141,7 @@ impl Registry {
         Ok(())
     }
 
-    /// Stops serving the resources of a schema and closes their watches. Stored objects stay.
+    /// Stops serving the resources of a schema and closes their watches. Stored objects are kept.
     pub fn remove(&self, schema: &Arc<Schema>) {
         let _changing = self.changing.lock();
         let (catalogue, gone) = self.catalogue.load().without(schema);
@@ -148,8 +149,9 @@ impl Registry {
         gone.iter().filter_map(|row| row.slot.get()).for_each(|cache| cache.end());
     }
 
-    /// Serves custom resources in place of what served them before: at once, whatever their number.
-    /// The watches of those end that are read differently now. What is stored stays.
+    /// Atomically replaces the custom resources of the `old` schemas with `new`, however many there
+    /// are. Closes the watches of resources whose objects are decoded differently afterwards.
+    /// Stored objects are kept.
     pub fn exchange(&self, old: &[Arc<Schema>], new: &[CustomResource]) {
         let _changing = self.changing.lock();
         let (catalogue, gone) = self.catalogue.load().exchange(old, new);
@@ -157,19 +159,20 @@ impl Registry {
         gone.iter().filter_map(|row| row.slot.get()).for_each(|cache| cache.end());
     }
 
-    /// What is served now.
+    /// Returns the current catalogue of served resources.
     #[must_use]
     pub fn catalogue(&self) -> Arc<Catalogue> {
         self.catalogue.load_full()
     }
 
-    /// The kinds of which it knows more than their schema.
+    /// Returns the table of kinds that have logic beyond their schema.
     #[must_use]
     pub fn kinds(&self) -> Kinds {
         self.kinds
     }
 
-    /// The row of a path, if it is served now.
+    /// Returns the resource with the given group, version and plural name, if it is currently
+    /// served.
     #[must_use]
     pub fn resource(
         &self,
@@ -180,7 +183,7 @@ impl Registry {
         self.catalogue.load().resource(group, version, plural).cloned()
     }
 
-    /// The cache of a row; started when it is first asked for.
+    /// Returns the cache of a resource, starting the cache on first use.
     pub fn cache<'row>(&self, row: &'row ServedResource) -> &'row Arc<Cache> {
         row.slot.get_or_init(|| {
             let shape = ObjectShape {
@@ -196,7 +199,7 @@ impl Registry {
         })
     }
 
-    /// Notifies all caches that history up to a revision is compacted.
+    /// Notifies all caches that the history has been compacted up to `revision`.
     pub fn compacted(&self, revision: Revision) {
         for row in self.catalogue.load().resources() {
             if let Some(cache) = row.slot.get() {
@@ -209,7 +212,7 @@ impl Registry {
         self.storage.as_ref()
     }
 
-    /// The storage that has the objects of a row in the row's stored version.
+    /// Returns the storage that presents a resource's objects in that resource's stored version.
     pub(crate) fn storage_of(&self, row: &ServedResource) -> Arc<dyn Storage> {
         let inner = Arc::clone(&self.storage);
         match row.custom.as_ref().filter(|rules| rules.versions.are_several()) {
@@ -230,29 +233,29 @@ impl Registry {
         &self.plugins
     }
 
-    /// What signs the tokens of this cluster.
+    /// Returns the issuer of service account tokens, if there is one.
     pub(crate) fn issuer(&self) -> Option<&Issuer> {
         self.issuer.as_deref()
     }
 
-    /// Whether an admission plugin runs.
+    /// Returns whether the named admission plugin is enabled.
     pub(crate) fn runs_plugin(&self, name: &str) -> bool {
         !self.plugins_off.iter().any(|off| off == name)
     }
 
-    /// The row of namespaces.
+    /// Returns the `namespaces` resource.
     pub(crate) fn namespaces(&self) -> Option<Arc<ServedResource>> {
         let catalogue = self.catalogue.load();
         catalogue.resources().iter().find(|row| row.rule.is_namespace).cloned()
     }
 
-    /// The type of the body of a request.
+    /// Returns the expected type of a request's body.
     pub(crate) fn body_type<'a>(&self, target: &'a Target) -> Result<BodyType<'a>, Status> {
         let body_type = target.resource.body_type(target.subresource.as_deref());
         body_type.ok_or_else(Status::no_such_path)
     }
 
-    /// POST of an object, or of a subresource that takes a POST.
+    /// Handles a POST to a resource or to a subresource.
     pub async fn create(
         &self,
         context: &RequestContext,
@@ -274,7 +277,7 @@ impl Registry {
         target.resource.behaviour.create(self, creation).await
     }
 
-    /// GET of an object or of a readable subresource.
+    /// Handles a GET of an object or of a readable subresource.
     pub async fn get(
         &self,
         _context: &RequestContext,
@@ -289,7 +292,7 @@ impl Registry {
         }
     }
 
-    /// GET of a collection. A name in the target restricts it to that object.
+    /// Handles a GET of a collection. A name in the target restricts the list to that object.
     pub async fn list(
         &self,
         context: &RequestContext,
@@ -297,7 +300,8 @@ impl Registry {
         options: &ListOptions,
     ) -> Result<ListPage, Status> {
         let listed = target.resource.behaviour.list(self, target, options).await?;
-        // A field selector may be all that the user is allowed to list.
+        // Do not name unreadable objects under a field selector, because the user may be authorized
+        // only for the selected objects.
         if options.field_selector.is_empty() && target.name.is_empty() && !options.is_metadata_only
         {
             self.warn_of_unreadable(context, target);
@@ -305,7 +309,7 @@ impl Registry {
         Ok(listed)
     }
 
-    /// A stream of the changes of a collection.
+    /// Opens a watch on a collection.
     pub async fn watch(
         &self,
         _context: &RequestContext,
@@ -315,7 +319,7 @@ impl Registry {
         self.watch_objects(target, options).await
     }
 
-    /// PUT of an object or of a subresource.
+    /// Handles a PUT of an object or of a subresource.
     pub async fn update(
         &self,
         context: &RequestContext,
@@ -338,7 +342,7 @@ impl Registry {
         }
     }
 
-    /// PATCH of an object or of a subresource.
+    /// Handles a PATCH of an object or of a subresource.
     pub async fn patch(
         &self,
         context: &RequestContext,
@@ -362,7 +366,7 @@ impl Registry {
         }
     }
 
-    /// PATCH by server-side apply.
+    /// Handles a PATCH that uses server-side apply.
     async fn apply_part(
         &self,
         context: &RequestContext,
@@ -381,7 +385,7 @@ impl Registry {
         }
     }
 
-    /// DELETE of an object.
+    /// Handles a DELETE of an object.
     pub async fn delete(
         &self,
         context: &RequestContext,
@@ -391,7 +395,7 @@ impl Registry {
         self.delete_object(context, target, options).await
     }
 
-    /// DELETE of a collection: the list of what was asked to go.
+    /// Handles a DELETE of a collection, and returns the objects that were selected for deletion.
     pub async fn delete_collection(
         &self,
         context: &RequestContext,
@@ -402,7 +406,7 @@ impl Registry {
         self.delete_all(context, target, options, list).await
     }
 
-    /// A subresource that is not served yet.
+    /// Returns the 501 error for a subresource that is not implemented.
     pub(crate) fn later(&self, target: &Target, what: &str) -> Status {
         let row = &target.resource;
         let sub = target.subresource.as_deref().unwrap_or(what);

@@ -1,7 +1,8 @@
-//! Converts objects to the form that admission sees, and reads its changes back.
+//! Converts objects to the form that admission webhooks and policies see, and reads their changes
+//! back.
 //!
-//! Invariant: whatever is taken back is decoded, defaulted and converted like a client's body.
-//! Callers of `shown` stand inside `ServedResource::with_conversions`.
+//! Invariant: a mutated object is decoded, defaulted and converted like a client's request body.
+//! `shown` must be called inside `ServedResource::with_conversions`.
 
 use schema::{Value, typed};
 
@@ -14,13 +15,13 @@ use super::serving::Registry;
 use crate::status::Status;
 use crate::storage::Revision;
 
-/// What a subresource takes and gives.
+/// The type of object that a subresource accepts and returns.
 enum SubresourceForm {
-    /// The whole object.
+    /// The complete parent object.
     Whole,
-    /// A view of it.
+    /// A `Scale` view of the parent object.
     Scale,
-    /// Something else, which is not stored: a binding, say.
+    /// A separate type that is not stored, such as a `Binding`.
     Own,
 }
 
@@ -36,7 +37,8 @@ impl SubresourceForm {
 }
 
 impl Registry {
-    /// An object of a request in the version of a row; with a revision, if it is stored at one.
+    /// Converts a request's object to the form that admission sees, in the version of the given
+    /// resource. The result includes `revision` if the object is already stored.
     pub(crate) fn shown(
         &self,
         target: &Target,
@@ -59,9 +61,9 @@ impl Registry {
         }
     }
 
-    /// Reads back an object from `shown` after admission has changed it.
+    /// Decodes an object from `shown` after admission has changed it.
     ///
-    /// *Errors*: 500 if it is no longer a valid object of its kind.
+    /// *Errors*: 500 if the result is not a valid object of its kind.
     pub(crate) fn read_shown(
         &self,
         target: &Target,
@@ -77,9 +79,9 @@ impl Registry {
         Ok(changed)
     }
 
-    /// Puts what was read in place of the object that was shown. Returns what is to be warned of.
+    /// Replaces `new` with the decoded result of a mutation, and returns any warnings.
     ///
-    /// *Errors*: 400, it would be in another namespace.
+    /// *Errors*: 400 if the mutation moved the object to another namespace.
     pub(crate) async fn take_back(
         &self,
         target: &Target,

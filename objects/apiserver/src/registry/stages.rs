@@ -1,12 +1,14 @@
-//! The stages that an object passes on its way into the store.
+//! The stages that an object passes through on its way to the store.
 //!
-//! Order, for every write: decode (the door) → patch → convert → default → admit (fill, mutate) →
-//! prepare → reserve → validate → check → review → charge → store → answer. [`super::update`]
-//! and [`super::create`] call them one after the other; here is what each does for a new object,
-//! and for each part of one that is there. A deletion ([`super::delete`]) has no new object to fill
-//! in or to validate: it passes check → prepare ([`super::deletion`]) → validate (plugins) → review
-//! → store → answer. A binding, a scale and an eviction are updates and deletions like any other;
-//! what asks for them is admitted as what it is.
+//! Order, for every write: decode (in the HTTP handler) → patch → convert → default → admit (fill,
+//! mutate) → prepare → reserve → validate → check → review → charge → store → respond.
+//! [`super::update`] and [`super::create`] call the stages in this order. This module defines each
+//! stage for a new object and for each part of an existing object.
+//!
+//! A deletion ([`super::delete`]) has no new object to mutate or validate. Its stages are check →
+//! prepare ([`super::deletion`]) → validate (plugins) → review → store → respond. Bindings, scale
+//! updates and evictions are executed as ordinary updates and deletions, while admission sees the
+//! `Binding`, `Scale` or `Eviction` that requested them.
 //!
 //! Must not know: how the store is reached.
 
@@ -23,12 +25,12 @@ use super::update::{UpdatePart, UpdateSpec, UpdatedObject};
 use crate::status::{FieldErrors, Status};
 use crate::validation::at::At;
 
-/// More warnings than the headers of a response can hold.
+/// The maximum number of warnings to keep, which is already more than the headers of a response can
+/// hold.
 const WARNINGS_MAX: usize = 1000;
 
 impl Registry {
-    /// Brings what a client sent, or what its patch left, into the stored version and fills in the
-    /// defaults.
+    /// Converts a request body or a patch result to the stored version and applies the defaults.
     pub(crate) fn convert(&self, target: &Target, mut new: Value) -> Result<UpdatedObject, Status> {
         let row = &target.resource;
         let warnings = prepare::drop_double_owners(&mut new).into_iter().collect();
@@ -41,7 +43,7 @@ impl Registry {
         Ok((new, warnings))
     }
 
-    /// Runs the built-in admission plugins, then the external mutators.
+    /// Runs the built-in admission plugins, and then the mutating webhooks and policies.
     pub(crate) async fn admit(
         &self,
         context: &RequestContext,
@@ -73,7 +75,7 @@ impl Registry {
         Ok(())
     }
 
-    /// The same for what asks for something and is not stored, such as a binding or an eviction.
+    /// Runs admission for an object that is not stored, such as a binding or an eviction.
     pub(super) async fn admit_unstored(
         &self,
         context: &RequestContext,
@@ -88,7 +90,8 @@ impl Registry {
         self.review(Admission { context, target, new: Some(new), old: None }, dry_run).await
     }
 
-    /// The same for the options of a connection into an object, which have no metadata.
+    /// Runs admission for the options of a connect request such as `exec`. These options have no
+    /// metadata.
     pub(crate) async fn admit_connection(
         &self,
         context: &RequestContext,
@@ -101,8 +104,8 @@ impl Registry {
         self.review(Admission { context, target, new: Some(options), old: None }, false).await
     }
 
-    /// Runs the mutators, then again those that ask for reinvocation. The server's own additions
-    /// are filled in again between the rounds.
+    /// Runs the mutating webhooks and policies, and then reinvokes the ones that request it. The
+    /// built-in plugins run again between the two rounds.
     async fn let_mutate(
         &self,
         mut mutation: Mutation<'_>,
@@ -124,7 +127,7 @@ impl Registry {
         self.mutate(&mut mutation).await
     }
 
-    /// Lets the default admission plugins fill in the object.
+    /// Runs the mutations of the built-in admission plugins.
     async fn fill(
         &self,
         context: &RequestContext,
@@ -202,7 +205,7 @@ impl Registry {
         Ok(())
     }
 
-    /// Takes what the object needs besides itself, such as addresses.
+    /// Allocates the external resources that the object needs, such as addresses.
     pub(crate) async fn reserve(
         &self,
         change: &UpdateSpec<'_>,
@@ -216,8 +219,8 @@ impl Registry {
         }
     }
 
-    /// Refuses an object that is not valid by itself, then one that other objects forbid. Returns
-    /// what rules and admission plugins warn of.
+    /// Validates an object on its own, and then checks it against other objects. Returns the
+    /// warnings from validation rules and admission plugins.
     pub(crate) async fn validate(
         &self,
         context: &RequestContext,
@@ -270,7 +273,8 @@ impl Registry {
         Ok(said)
     }
 
-    /// Validates an object that replaces another, then lets the plugins take what it needs.
+    /// Validates an update, runs validating admission, and then lets the plugins charge the object
+    /// against quotas.
     pub(super) async fn judge(
         &self,
         context: &RequestContext,
@@ -286,19 +290,20 @@ impl Registry {
         Ok((said, self.charge(admission, change.dry_run).await?))
     }
 
-    /// 422 for what validation found.
+    /// Builds the 422 error for validation errors.
     pub(crate) fn invalid(
         &self,
         row: &ServedResource,
         object: &Value,
         errors: FieldErrors,
     ) -> Status {
-        // Compat: the group is that of the stored form.
+        // Compat: the error names the group of the stored version.
         Status::invalid(&row.stored.0, row.kind(), object::text(object, "name"), errors)
     }
 
-    /// Releases unused reservations: those of only the old object if the write succeeded, those of
-    /// only the new one if it failed, and nothing if the outcome is unknown (`None`).
+    /// Releases unused reservations. After a successful write, releases the reservations that only
+    /// the old object holds. After a failed write, releases the reservations that only the new
+    /// object holds. Releases nothing if the outcome is unknown (`None`).
     pub(crate) async fn settle(
         &self,
         row: &ServedResource,
@@ -317,7 +322,7 @@ impl Registry {
     }
 }
 
-/// Warnings for a stored object.
+/// Returns the kind's warnings for a written object.
 pub(crate) fn warnings(change: &UpdateSpec<'_>, new: &Value, old: Option<&Value>) -> Vec<String> {
     let mut warnings = match change.part {
         UpdatePart::Whole => (change.target.resource.hooks.warnings)(new, old),

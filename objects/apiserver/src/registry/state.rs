@@ -1,12 +1,13 @@
-//! The compare-and-swap under every write: what an object is now, and the one way to change it.
+//! The compare-and-swap behind every write: reads the current state of an object, and provides the
+//! only way to change it.
 //!
 //! Invariants:
-//! - A write names the revision it was made from; if that is no longer the object's, nothing
-//!   happens and the caller begins again with what is there now.
-//! - The first guess may come from the cache. A refusal that rests on it counts only after the
-//!   storage has been asked.
-//! - An object that is written as it is already is not written, unless its stored form is outdated,
-//!   or its storage or its kind asks for that.
+//! - A write names the revision that it is based on. If the object has a different revision,
+//!   nothing is written and the caller retries with the current state.
+//! - The first guess of the current state may come from the cache. A rejection based on that guess
+//!   is final only after the storage has confirmed the guess.
+//! - A write that changes nothing is skipped, unless the stored form is outdated or the storage or
+//!   the kind requires the write.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -22,21 +23,21 @@ use crate::cache::{ListQuery, Object};
 use crate::status::Status;
 use crate::storage::{Revision, StorageError, StoredValue, WriteCertainty, WriteOutcome};
 
-/// How often a write begins again because others wrote before it.
+/// The maximum number of attempts for a write that conflicts with concurrent writers.
 const ATTEMPTS_MAX: usize = 1000;
 
-/// An object as it is stored.
+/// The current state of a stored object.
 #[derive(Debug, Clone)]
 pub(crate) struct Current {
-    /// The stored form, without a resourceVersion.
+    /// The object in the stored version, without a `resourceVersion`.
     pub(crate) value: Value,
-    /// The revision.
+    /// The revision of the object's last write.
     pub(crate) revision: Revision,
     /// Whether the store holds an older form than `value`.
     pub(super) is_outdated: bool,
 }
 
-/// A write under way.
+/// The state of a write in progress.
 pub(crate) struct PendingWrite<'a> {
     registry: &'a Registry,
     row: &'a ServedResource,
@@ -46,21 +47,22 @@ pub(crate) struct PendingWrite<'a> {
     name: String,
     /// The current object, if it exists.
     pub(crate) current: Option<Arc<Current>>,
-    /// Whether `current` came from the storage.
+    /// Whether `current` was read from the storage rather than from the cache.
     fresh: bool,
     attempts: usize,
 }
 
-/// How an attempt to write ended.
+/// The outcome of one write attempt.
 pub(crate) enum Attempt {
-    /// It is stored, or was so already, at this revision.
+    /// The object is stored at this revision, either by this write or because it was already in
+    /// that state.
     Done(Revision),
-    /// Another writer changed the object: retry.
+    /// Another writer changed the object, so the write must be retried.
     Again,
 }
 
 impl Registry {
-    /// Begins a write with the best guess of what is there.
+    /// Starts a write, using the cached object as a first guess of the current state.
     pub(crate) async fn writing<'a>(
         &'a self,
         row: &'a ServedResource,
@@ -88,7 +90,7 @@ impl Registry {
         Ok(writing)
     }
 
-    /// Reads a stored value of a row.
+    /// Decodes a stored value of a resource.
     pub(crate) fn read_stored(
         &self,
         row: &ServedResource,
@@ -99,7 +101,7 @@ impl Registry {
         of_cached(&object)
     }
 
-    /// The newest state of an object, from the storage.
+    /// Reads the latest state of an object from the storage.
     pub(crate) async fn newest(
         &self,
         row: &ServedResource,
@@ -114,7 +116,7 @@ impl Registry {
         got.stored.map(|stored| self.read_stored(row, &stored)).transpose()
     }
 
-    /// All objects of a resource, or those of one namespace, as the cache has them.
+    /// Lists the objects of a resource from the cache, in one namespace or in all namespaces.
     pub(crate) async fn all_cached(
         &self,
         resource: (&str, &str, &str),
@@ -124,9 +126,9 @@ impl Registry {
         self.all(resource, ListQuery { namespace, resource_version, ..ListQuery::default() }).await
     }
 
-    /// All objects of a resource, with every write that the storage has acknowledged.
+    /// Lists all objects of a resource, including every write that the storage has acknowledged.
     ///
-    /// *Errors*: also if one of them is unreadable.
+    /// *Errors*: the list fails, or one of the objects is unreadable.
     pub(crate) async fn all_newest(
         &self,
         resource: (&str, &str, &str),
@@ -150,7 +152,8 @@ impl Registry {
         items.iter().map(|item| Ok(of_cached(item)?.value)).collect()
     }
 
-    /// An object that another one names: as the cache has it, or from the storage if it has none.
+    /// Gets an object that another object refers to. Uses the cache, and falls back to the storage
+    /// if the object is not cached.
     pub(crate) async fn named(
         &self,
         (group, version, plural): (&str, &str, &str),
@@ -174,7 +177,7 @@ fn of_cached(object: &Object) -> Result<Current, Status> {
 }
 
 impl PendingWrite<'_> {
-    /// Reads what is there from the storage.
+    /// Reloads the current state from the storage.
     async fn read_again(&mut self) -> Result<(), Status> {
         let newest = self.registry.newest(self.row, &self.namespace, &self.name).await?;
         self.current = newest.map(Arc::new);
@@ -182,8 +185,8 @@ impl PendingWrite<'_> {
         Ok(())
     }
 
-    /// Whether a refusal on what was read must be thought over: it rested on the cache, and the
-    /// storage has something else, which is `current` now.
+    /// Returns whether the current state was a stale guess from the cache, in which case a
+    /// rejection based on it must be reconsidered. Reloads `current` from the storage to find out.
     pub(crate) async fn was_stale(&mut self) -> Result<bool, Status> {
         if self.fresh {
             return Ok(false);
@@ -193,7 +196,8 @@ impl PendingWrite<'_> {
         Ok(guess != self.current.as_ref().map(|current| current.revision))
     }
 
-    /// Writes the object in place of what was read, or as a new one. What was read stays `current`.
+    /// Replaces the current object, or creates the object if none exists. After a successful write,
+    /// `current` still holds the previous state.
     pub(crate) async fn write(
         &mut self,
         object: &Value,
@@ -202,7 +206,7 @@ impl PendingWrite<'_> {
     ) -> Result<Attempt, Status> {
         let bytes = Bytes::from(serde_json::to_vec(object).map_err(Status::internal)?);
         if let Some(revision) = self.revision_if_same(object, &bytes).await? {
-            // A guess of the cache that equals the new object may hide a newer state.
+            // A cached state that equals the new object may be stale and hide a newer state.
             if self.was_stale().await? {
                 return Ok(Attempt::Again);
             }
@@ -250,14 +254,15 @@ impl PendingWrite<'_> {
         if !current.is_outdated {
             return Ok((current.value == *object).then_some(current.revision));
         }
-        // Reading may undo what a write sets. Only the bytes then show that nothing changes.
+        // Decoding may undo the fields that a write sets, so only the stored bytes can show that
+        // nothing changes.
         let got = self.registry.storage_of(self.row).get(&self.key).await;
         let got = got.map_err(|error| refusals::of_storage(self.row, self.verb, &error))?;
         let same = got.stored.filter(|it| it.revision == current.revision && it.value == *bytes);
         Ok(same.map(|stored| stored.revision))
     }
 
-    /// Whether the object is to be written although it stays the same.
+    /// Returns whether the object must be written even though it is unchanged.
     async fn is_write_due(&self) -> Result<bool, StorageError> {
         let storage = self.registry.storage_of(self.row);
         if self.row.rule.writes_first_update
@@ -269,13 +274,13 @@ impl PendingWrite<'_> {
         storage.is_stale(&self.key).await
     }
 
-    /// Goes on from an object that was just written.
+    /// Makes an object that was just written the current state for the next attempt.
     pub(crate) fn go_on_from(&mut self, object: Value, revision: Revision) {
         self.current = Some(Arc::new(Current { value: object, revision, is_outdated: false }));
         self.fresh = true;
     }
 
-    /// Removes what was read.
+    /// Deletes the current object, provided that its revision is unchanged.
     pub(crate) async fn delete(&mut self, dry_run: bool) -> Result<Attempt, Status> {
         let Some(current) = &self.current else { return Ok(Attempt::Again) };
         if dry_run {
@@ -288,7 +293,7 @@ impl PendingWrite<'_> {
         self.settle(written, None).await
     }
 
-    /// Handles the result of a write. The object is given unless it was a deletion.
+    /// Handles the result of a write. `object` is the written object, or `None` for a deletion.
     async fn settle(
         &mut self,
         written: Result<WriteOutcome, StorageError>,
@@ -313,8 +318,8 @@ impl PendingWrite<'_> {
         }
     }
 
-    /// Checks whether a write with an unknown outcome happened. If not, it still may, so it is not
-    /// retried: only the client knows whether a retry is safe.
+    /// Checks whether a write with an unknown outcome took effect. A write that is not visible yet
+    /// may still take effect, so it is not retried. Only the client knows whether a retry is safe.
     async fn look(
         &mut self,
         object: Option<&Value>,
@@ -324,7 +329,8 @@ impl PendingWrite<'_> {
         self.read_again().await?;
         let done = match (&self.current, object) {
             (Some(now), Some(object)) => (now.value == *object).then_some(now.revision),
-            // Another object of the same name: the one that was to go is gone.
+            // A different UID means that the object was deleted and another object has taken its
+            // name.
             (Some(now), None) => {
                 let was = before.as_ref().map_or("", |b| object::text(&b.value, "uid"));
                 (object::text(&now.value, "uid") != was).then_some(now.revision)

@@ -1,10 +1,10 @@
 //! Reads the stored values of a built-in resource: decodes, converts and defaults them.
 //!
-//! A cluster keeps an object in its old form until somebody writes it again, so a store holds every
-//! version that kube-apiserver ever wrote, as JSON or protobuf.
+//! A cluster keeps an object in its old form until the object is written again, so a store may
+//! contain any version that kube-apiserver ever wrote, as JSON or protobuf.
 //!
-//! Invariant: the result has the version that Engram stores, with all its defaults. A value in an
-//! unknown version is an error, never a guess. Must not know: any single kind.
+//! Invariant: the result is in the version that Engram stores, with all defaults applied. A value
+//! in an unknown version is an error and is never guessed at. Must not know: any specific kind.
 
 use std::borrow::Cow;
 use std::sync::Arc;
@@ -17,7 +17,7 @@ use super::kind::{Hooks, Kinds, OldVersion};
 use super::served_resource::ServedResource;
 use crate::cache::{Extract, InvalidObject, ReadObject, StoredReader};
 
-/// The reader of one built-in resource.
+/// The decoder for the stored values of one built-in resource.
 pub(super) struct BuiltInReader {
     schema: Arc<Schema>,
     type_id: TypeId,
@@ -70,7 +70,8 @@ impl BuiltInReader {
         }
     }
 
-    /// Returns the old version that a value names, or `None` if it names the current one or none.
+    /// Returns the old version that a value declares, or `None` if the value declares the current
+    /// version or no version.
     fn version_of(
         &self,
         api_version: &str,
@@ -98,7 +99,7 @@ impl BuiltInReader {
         found.ok_or(SchemaMismatch::NoSchema(*old))
     }
 
-    /// Decodes a value by the type of the version that it was written in.
+    /// Decodes a value using the type of the version that it was written in.
     fn decode(&self, stored: &[u8]) -> Result<(Value, Option<&OldVersion>), InvalidObject> {
         if stored.starts_with(&protobuf::MAGIC) {
             let envelope = protobuf::envelope(stored).map_err(SchemaMismatch::from)?;

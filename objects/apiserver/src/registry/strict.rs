@@ -1,10 +1,10 @@
-//! Reports the findings of strict decoding in the way that the request selects.
+//! Reports the findings of strict decoding according to the request's `fieldValidation` mode.
 
 use super::options::FieldValidation;
 use super::served_resource::BodyType;
 use crate::status::Status;
 
-/// Warnings for the findings, or the refusal of a strict request.
+/// Returns the findings as warnings, ignores them, or rejects the request, depending on `mode`.
 pub(crate) fn judge(
     findings: Vec<String>,
     mode: FieldValidation,
@@ -23,8 +23,8 @@ pub(crate) fn judge(
     }
 }
 
-/// The findings as one sentence. Compat: those that name lines are YAML's, which are reported as
-/// one.
+/// Joins the findings into one message. Compat: findings with line numbers come from the YAML
+/// parser and are grouped into a single item.
 pub(crate) fn sentence(findings: &[String]) -> String {
     let (lines, others): (Vec<_>, Vec<_>) =
         findings.iter().map(String::as_str).partition(|finding| finding.starts_with("line "));

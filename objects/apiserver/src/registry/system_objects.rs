@@ -1,7 +1,7 @@
-//! The writes with which the server keeps objects of its own up to date.
+//! The writes with which the server maintains its own system objects.
 //!
-//! Invariant: an update or deletion names the version that was read, so several servers may keep
-//! the same objects. Webhooks are not asked.
+//! Invariant: an update or deletion carries the `resourceVersion` that was read, so several servers
+//! can safely maintain the same objects. Webhooks are not called.
 
 use std::sync::Arc;
 
@@ -16,33 +16,34 @@ use crate::access::user::{MASTERS, User};
 use crate::cache::Cache;
 use crate::status::Status;
 
-/// One write.
+/// One write to a system object.
 #[derive(Debug, PartialEq)]
 pub(crate) enum SystemWrite {
     Create(Value),
     Update(Value),
     UpdateStatus(Value),
-    /// Server-side apply, with force.
+    /// A forced server-side apply of the status.
     ApplyStatus(Value),
     Delete(Value),
 }
 
-/// The objects of one resource, as the server itself writes them.
+/// An internal client with which the server reads and writes the objects of one resource.
 pub(crate) struct SystemObjects<'a> {
     registry: &'a Registry,
     row: Arc<ServedResource>,
-    /// The name in `managedFields`.
+    /// The field manager name in `managedFields`.
     manager: &'static str,
 }
 
 impl<'a> SystemObjects<'a> {
-    /// Of a resource in version `v1`; `None` if it is not served.
+    /// Creates a client for the `v1` version of a resource. Returns `None` if that version is not
+    /// served.
     pub(crate) fn of(registry: &'a Registry, group: &str, plural: &str) -> Option<Self> {
         let row = registry.resource(group, "v1", plural)?;
         Some(Self { registry, row, manager: "kube-apiserver" })
     }
 
-    /// The same with another name in `managedFields`.
+    /// Sets the field manager name for `managedFields`.
     pub(crate) fn by(self, manager: &'static str) -> Self {
         Self { manager, ..self }
     }
@@ -51,12 +52,12 @@ impl<'a> SystemObjects<'a> {
         self.registry.cache(&self.row)
     }
 
-    /// An object as the cache has it.
+    /// Returns the cached state of an object.
     pub(crate) fn cached(&self, namespace: Option<&str>, name: &str) -> Option<Value> {
         serde_json::from_slice(&self.cache().peek(namespace, name)?.json()).ok()
     }
 
-    /// Makes all writes at the same time. Returns whether all succeeded.
+    /// Performs all writes concurrently. Returns whether all of them succeeded.
     pub(crate) async fn write_all(&self, writes: Vec<SystemWrite>) -> bool {
         let results = futures::future::join_all(writes.into_iter().map(|it| self.write(it))).await;
         let Some(status) = results.into_iter().find_map(Result::err) else { return true };
@@ -64,7 +65,8 @@ impl<'a> SystemObjects<'a> {
         false
     }
 
-    /// *Errors*: those of the verb; a conflict when another writer was faster.
+    /// Performs one write. *Errors*: any error of the verb, including a conflict if another writer
+    /// got there first.
     pub(crate) async fn write(&self, write: SystemWrite) -> Result<(), Status> {
         let context = &RequestContext {
             user: Arc::new(User::named("system:apiserver", MASTERS)),
@@ -101,8 +103,9 @@ impl<'a> SystemObjects<'a> {
         answer.map(drop)
     }
 
-    /// The object with a condition in place of the one of its type; `None` if it has that already.
-    /// The time of the transition changes only with the condition's status.
+    /// Returns a copy of the object in which `condition` replaces the condition of the same type,
+    /// or `None` if the object already has that condition. The transition time changes only if the
+    /// condition's status changes.
     pub(crate) fn with_condition(&self, object: &Value, mut condition: Value) -> Option<Value> {
         let mut all = object["status"]["conditions"].as_array().cloned().unwrap_or_default();
         let old = all.iter_mut().find(|old| old["type"] == condition["type"]);

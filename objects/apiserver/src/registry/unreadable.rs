@@ -1,7 +1,7 @@
-//! What requests do about objects that cannot be decrypted or decoded.
+//! Handling of stored objects that cannot be decrypted or decoded.
 //!
-//! A request for such an object fails and names it. A request for a collection goes on without it,
-//! unless it has to cover every object.
+//! A request for such an object fails with an error that names the object. A request for a
+//! collection skips the object, unless the request has to cover every object.
 
 use super::options::{DeleteOptions, IGNORE_READ_ERRORS};
 use super::refusals;
@@ -14,11 +14,12 @@ use crate::storage::{PageRequest, Revision, StoredValue, WriteOutcome};
 
 /// The verb that Kubernetes requires for deleting an object without reading it.
 const UNSAFE_DELETE: &str = "unsafe-delete-ignore-read-errors";
-/// How many objects the warnings of one list name.
+/// The maximum number of unreadable objects that one list response warns about.
 const WARNINGS_MAX: usize = 10;
 
 impl Registry {
-    /// Fails if a namespace, or the whole resource, has an unreadable object (with this name).
+    /// Returns an error if the resource has an unreadable object. `namespace` and `name`, if given,
+    /// limit the check.
     pub(crate) fn check_readable(
         &self,
         row: &ServedResource,
@@ -33,7 +34,8 @@ impl Registry {
         }
     }
 
-    /// Tells the client of a list which objects are missing from it or out of date.
+    /// Adds warnings that name the unreadable objects that are missing from a list response or out
+    /// of date in it.
     pub(super) fn warn_of_unreadable(&self, context: &RequestContext, target: &Target) {
         let row = &target.resource;
         let unreadable = self.cache(row).unreadable(target.scope());
@@ -48,10 +50,12 @@ impl Registry {
         context.warnings.add(&warnings.collect::<Vec<_>>());
     }
 
-    /// Deletes the target if it is unreadable; returns `None` if it is not. Finalizers and
-    /// admission need the object, so they are skipped, and the user needs a further permission.
+    /// Deletes the target if it is unreadable, and returns `None` otherwise. Finalizers and
+    /// admission need the decoded object, so they are skipped, and the user needs an additional
+    /// permission instead.
     ///
-    /// A deletion with preconditions is not made: garbage collectors send those.
+    /// A deletion with preconditions is not carried out, because garbage collectors send such
+    /// requests.
     pub(super) async fn delete_unreadable(
         &self,
         context: &RequestContext,
@@ -64,7 +68,7 @@ impl Registry {
         }
         let Some(stored) = self.unreadable_value(target).await else { return Ok(None) };
         check_may_delete_unread(context, target)?;
-        // The object may be intact: this server may only lack its key.
+        // The object may be intact, and this server may merely lack its encryption key.
         if stored.decryption_fault().is_some() && !options.ignore_read_errors {
             let why = format!(
                 "the stored object cannot be decrypted; if its key is lost for good, delete it \
@@ -93,7 +97,8 @@ impl Registry {
     async fn unreadable_value(&self, target: &Target) -> Option<StoredValue> {
         let row = &*target.resource;
         let key = row.key(&target.namespace, &target.name);
-        // Unlike a get, a page returns a value that cannot be decrypted.
+        // Read a one-item page, because unlike a get it also returns a value that cannot be
+        // decrypted.
         let page = PageRequest { prefix: &key, start: None, limit: 1, revision: Revision::NONE };
         let stored = self.storage_of(row).page(page).await.ok()?.items.pop()?;
         (stored.key == key && self.cache(row).read(&stored).is_err()).then_some(stored)
@@ -101,7 +106,7 @@ impl Registry {
 }
 
 impl Target {
-    /// Returns the namespace that a collection is limited to.
+    /// Returns the namespace that a collection request is limited to, if any.
     pub(crate) fn scope(&self) -> Option<&str> {
         Some(self.namespace.as_str()).filter(|it| self.resource.namespaced() && !it.is_empty())
     }

@@ -1,7 +1,7 @@
-//! Updates of an object or its status, including those recomputed on every attempt (patches,
-//! scales, bindings).
+//! Updates of an object or its status, including updates that are recomputed on every attempt
+//! (patch, scale, binding).
 //!
-//! Invariant: the new object is computed from the state that it replaces; if that state turns out
+//! Invariant: the new object is computed from the state that it replaces. If that state turns out
 //! to be stale, the object is computed again.
 
 use schema::Value;
@@ -23,36 +23,38 @@ use crate::access::action::{ActedOn, Action};
 use crate::status::{FieldErrors, FieldPath, Status};
 use crate::storage::Revision;
 
-/// Which part of an object an update is of.
+/// The part of an object that an update may change.
 #[derive(Clone, Copy)]
 pub(crate) enum UpdatePart {
-    /// Everything but the status.
+    /// The whole object except its status.
     Whole,
-    /// The status.
+    /// The object's status.
     Status,
-    /// `spec.finalizers` of a namespace.
+    /// The `spec.finalizers` field of a namespace.
     Finalizers,
-    /// What a subresource of its own kind made: prepared already.
+    /// An update built by a subresource handler. The object is already prepared.
     Made,
-    /// What a subresource of its kind is of.
+    /// The part that a kind-specific subresource, such as `pods/resize`, changes.
     Own(&'static ObjectPart),
 }
 
-/// The new object in the stored version, with its required resourceVersion if any, and warnings.
+/// The new object in the storage version, and any warnings. The object's resourceVersion, if set,
+/// is a precondition of the update.
 pub(crate) type UpdatedObject = (Value, Vec<String>);
 
-/// How an update goes.
+/// The parameters of an update.
 pub(crate) struct UpdateSpec<'a> {
     pub(crate) target: &'a Target,
     pub(crate) part: UpdatePart,
     pub(crate) dry_run: bool,
-    /// Whether the object may be created if it is not there.
+    /// Whether the update may create the object if it does not exist.
     pub(crate) may_create: bool,
-    /// `None` if no client sent the new object.
+    /// The parts of the object that the client sent as empty. `None` if the new object was not sent
+    /// by a client.
     pub(crate) empty_parts: Option<&'a SentEmptyParts>,
 }
 
-/// The end of an update.
+/// The result of a successful update.
 pub(crate) struct UpdateOutcome {
     pub(crate) object: Value,
     pub(crate) revision: Revision,
@@ -84,7 +86,8 @@ impl Registry {
             empty_parts: Some(&empty_parts),
         };
         let author = Author::of(context, target, &options.field_manager, self.seams().now_text());
-        // Further attempts start from the text, which is much smaller than a second tree.
+        // Retries start from the serialized JSON, which is much smaller than a second copy of the
+        // parsed value.
         let text = serde_json::to_vec(&new).map_err(Status::internal)?;
         let mut unused = Some(new);
         let changed = self
@@ -101,7 +104,7 @@ impl Registry {
         Ok(answer)
     }
 
-    /// The answer of an update.
+    /// Builds the response to an update.
     pub(crate) fn changed_answer(
         &self,
         row: &ServedResource,
@@ -112,8 +115,8 @@ impl Registry {
         Ok(VerbAnswer { code, body: Body::Object(bytes), warnings: changed.warnings })
     }
 
-    /// Like `change`, but an object that is too large for the store is tried again without its
-    /// `managedFields`. An apply cannot do that: it needs them.
+    /// Runs `change`, and retries without `managedFields` if the object is too large for the store.
+    /// Server-side apply cannot use this fallback, because it needs `managedFields`.
     pub(super) async fn change_or_drop_owners(
         &self,
         context: &RequestContext,
@@ -137,8 +140,8 @@ impl Registry {
         }
     }
 
-    /// Makes the new object from the present one and writes it, again and again until it is
-    /// written, refused, or found written already.
+    /// Computes the new object from the current object and writes it. Retries until the object is
+    /// written, is rejected, or turns out to be written already.
     pub(crate) async fn change<F>(
         &self,
         context: &RequestContext,
@@ -162,7 +165,8 @@ impl Registry {
                 Ok(None) => {}
                 Err(refusal) => match writing.was_stale().await {
                     Ok(true) => {}
-                    // Of two failures of the server the client gets the first.
+                    // If both the attempt and the staleness check fail with a server error, the
+                    // client gets the attempt's error.
                     Err(failure) if refusal.code != 500 => return Err(failure),
                     _ => return Err(refusal),
                 },
@@ -170,8 +174,8 @@ impl Registry {
         }
     }
 
-    /// One attempt, from the current object to the stored one; `None` if another writer changed it
-    /// in between.
+    /// Makes one attempt to compute and store the new object. Returns `None` if another writer
+    /// changed the object in the meantime.
     async fn attempt<F>(
         &self,
         context: &RequestContext,
@@ -226,7 +230,8 @@ impl Registry {
         Ok(Some(UpdateOutcome { object: new, revision, created: old.is_none(), warnings }))
     }
 
-    /// Whether the new object is meant for what is there.
+    /// Checks that the new object's UID, resourceVersion and namespace fit the stored object, or
+    /// allow its creation if there is no stored object.
     async fn check_meant(
         &self,
         change: &UpdateSpec<'_>,
@@ -247,7 +252,8 @@ impl Registry {
     }
 }
 
-/// An update that creates an object also needs permission to create. *Errors*: 403.
+/// Checks that the user has the `create` permission, which an update needs in order to create an
+/// object. *Errors*: 403.
 fn check_may_create(context: &RequestContext, target: &Target) -> Result<(), Status> {
     let Some(authorizers) = &context.authorizers else { return Ok(()) };
     let row = &target.resource;
@@ -265,7 +271,7 @@ fn check_may_create(context: &RequestContext, target: &Target) -> Result<(), Sta
     Err(Status::forbidden(row.group(), row.plural(), &target.name, &verdict.reason))
 }
 
-/// A uid in the new object must be that of the old one.
+/// Checks that the new object's UID, if it has one, equals the UID of the stored object.
 pub(crate) fn check_uid(
     target: &Target,
     uid: &str,
@@ -278,7 +284,8 @@ pub(crate) fn check_uid(
     Err(uid_conflict(&target.resource, target, uid, there))
 }
 
-/// Compat: the real one's words name its own storage.
+/// Builds the conflict error for a UID mismatch. Compat: the message is kube-apiserver's, which
+/// exposes details of its storage layer.
 fn uid_conflict(row: &ServedResource, target: &Target, wanted: &str, there: &str) -> Status {
     let key = row.key(&target.namespace, &target.name);
     let why = format!(
@@ -311,7 +318,7 @@ fn check_version(
     }
 }
 
-/// Whether an attempt stored its object; `None` if that is not known.
+/// Returns whether an attempt stored its object, or `None` if the outcome is unknown.
 fn is_stored(attempt: &Result<Attempt, Status>) -> Option<bool> {
     match attempt {
         Ok(Attempt::Again) => Some(false),
@@ -319,8 +326,8 @@ fn is_stored(attempt: &Result<Attempt, Status>) -> Option<bool> {
     }
 }
 
-/// Whether an update ends the object: it is being deleted, nothing waits, and the last finalizer is
-/// gone.
+/// Returns whether an update deletes the object: the object is marked for deletion, no grace period
+/// is pending, and the last finalizer has been removed.
 fn deletes(row: &ServedResource, new: &Value, old: &Value) -> bool {
     let waits = object::integer(old, "deletionGracePeriodSeconds").unwrap_or(0) != 0;
     let held = row.rule.is_namespace

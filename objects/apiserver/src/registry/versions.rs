@@ -1,7 +1,8 @@
-//! Several versions of one resource over one stored form.
+//! Conversion between the API versions of a resource and its single storage version.
 //!
-//! Invariant: a row whose version is the stored one converts nothing. Versions of the same shape
-//! differ in `apiVersion` alone; others have a pair of functions in their kind.
+//! Invariant: a resource served in the storage version needs no conversion. Versions with the same
+//! structure differ only in `apiVersion`. For other versions, the kind provides a pair of
+//! conversion functions.
 
 use bytes::Bytes;
 use schema::Value;
@@ -15,7 +16,7 @@ use crate::status::Status;
 use crate::storage::Revision;
 
 impl ServedResource {
-    /// A cached object as this version shows it.
+    /// Returns the JSON of a cached object in this resource's API version.
     #[must_use]
     pub fn presented(&self, object: &Object) -> Bytes {
         let api_version = self.facts.api_version();
@@ -35,14 +36,16 @@ impl ServedResource {
         }
     }
 
-    /// The JSON of a list of objects, whose stored version is this one.
+    /// Returns the JSON of a list of objects. This resource's API version must be their storage
+    /// version.
     #[must_use]
     pub fn list(&self, listed: &ListPage) -> ListJson {
         let item_kind = self.custom.as_ref().map(|_| self.kind());
         ListJson::new(listed, &self.list_kind(), &self.facts.api_version(), item_kind)
     }
 
-    /// The warning of a deprecated version, as every request to it gets.
+    /// Returns the warning that every request to this API version gets, if the version is
+    /// deprecated.
     #[must_use]
     pub fn deprecation_warning(&self) -> Option<String> {
         if let Some(rules) = &self.custom {
@@ -62,7 +65,7 @@ impl ServedResource {
 }
 
 impl Registry {
-    /// A normalised object of the row's version in the stored one.
+    /// Converts a normalized object from the resource's API version to the storage version.
     pub(crate) fn stored_version(
         &self,
         row: &ServedResource,
@@ -80,7 +83,7 @@ impl Registry {
         Ok(object)
     }
 
-    /// A stored object in the row's version, with its resourceVersion.
+    /// Converts a stored object to the resource's API version and sets its resourceVersion.
     pub(crate) fn served(
         &self,
         row: &ServedResource,
@@ -102,7 +105,7 @@ impl Registry {
         Ok(object)
     }
 
-    /// The answer's JSON of a stored object.
+    /// Serializes a stored object as the JSON body of a response.
     pub(crate) fn answer_bytes(
         &self,
         row: &ServedResource,

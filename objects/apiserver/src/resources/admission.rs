@@ -1,4 +1,4 @@
-//! The admission plugins that look at objects of several kinds.
+//! The ordered list of the admission plugins that handle objects of several kinds.
 
 use std::sync::Arc;
 
@@ -10,7 +10,8 @@ use super::core::quota_charges::QuotaCharges;
 use super::pod_security::{self, PodSecurity};
 use crate::registry::Plugin;
 
-/// Those that run: all but the ones that are named. Order: as in Kubernetes.
+/// Returns the enabled admission plugins: all except those named in `off`. Order: the same as in
+/// Kubernetes.
 pub(crate) fn plugins(
     off: &[String],
     configuration: &AdmissionConfiguration,

@@ -1,6 +1,7 @@
-//! The admission configuration: one file that says how plugins work.
+//! The admission configuration file, which holds the settings of admission plugins.
 //!
-//! Compat: `--admission-control-config-file`, with kube-apiserver's words for what is wrong in it.
+//! Compat: the file is that of `--admission-control-config-file`, and errors in it are reported
+//! with kube-apiserver's messages.
 
 use std::path::Path;
 use std::path::PathBuf;
@@ -19,11 +20,11 @@ const VERSIONS: [&str; 2] = ["apiserver.config.k8s.io/v1", "apiserver.k8s.io/v1a
 const MEMBERS: [(&str, &[&str]); 1] = [("", &["apiVersion", "kind", "plugins"])];
 const PLUGIN_MEMBERS: [&str; 3] = ["name", "path", "configuration"];
 
-/// What the file says.
+/// The parsed admission configuration file.
 #[derive(Debug, Clone, Default)]
 pub struct AdmissionConfiguration {
     pub(super) pod_security: PodSecurityConfiguration,
-    /// Plugins whose configuration is not looked at here.
+    /// The names of the plugins that the file configures but whose configuration Engram ignores.
     pub not_read: Vec<String>,
 }
 
@@ -83,7 +84,7 @@ impl AdmissionConfiguration {
                 return Err(in_file(InvalidDocument::NotText(format!("plugins[{at}].{odd}"))));
             }
             let name = plugin["name"].as_str().unwrap_or_default();
-            // Compat: the first entry of a plugin counts.
+            // Compat: if a plugin has several entries, only the first is used.
             if !seen.contains(&name) {
                 seen.push(name);
                 read.take(name, plugin, path)?;
@@ -147,7 +148,7 @@ fn check_type(
     Err(UnregisteredKind::new(its_kind, its_version).into())
 }
 
-/// A member that is misspelt would switch a protection off.
+/// Rejects unknown fields, because a misspelled field would silently disable a protection.
 fn check_members(value: &Value, known: &[(&str, &[&str])]) -> Result<(), InvalidDocument> {
     for (place, names) in known {
         let (object, dot) = if place.is_empty() { (value, "") } else { (&value[*place], ".") };

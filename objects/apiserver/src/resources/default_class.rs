@@ -1,6 +1,7 @@
-//! Finds the default class for objects that name no class.
+//! Finds the default class for objects that do not specify a class.
 //!
-//! Invariant: of several, the newest is; of equally new ones the first by name.
+//! Invariant: if several classes are marked as default, the newest wins, and ties go to the first
+//! by name.
 
 use schema::Value;
 
@@ -10,7 +11,8 @@ use crate::status::Status;
 use crate::tables::age::read;
 use crate::tables::read::{at, text};
 
-/// The place of the default among classes; one of the annotations says `true` for it.
+/// Returns the index of the default class in `classes`. A class is marked as default if one of
+/// `annotations` is `true` on it.
 pub(crate) fn place(classes: &[&Value], annotations: &[&str]) -> Option<usize> {
     let is_default = |class: &Value| {
         let said = at(class, "metadata.annotations");
@@ -25,14 +27,14 @@ pub(crate) fn place(classes: &[&Value], annotations: &[&str]) -> Option<usize> {
     newest.map(|(index, _)| index)
 }
 
-/// The name of the default among all classes that are stored now.
+/// Returns the name of the default class among all currently stored classes.
 pub(crate) async fn name(
     registry: &Registry,
     (group, version, plural): (&str, &str, &str),
     annotations: &[&str],
 ) -> Result<Option<String>, Status> {
     let Some(row) = registry.resource(group, version, plural) else { return Ok(None) };
-    // Compat: kube-apiserver may miss a class that was made just before; this list has it.
+    // Compat: kube-apiserver may miss a class that was just created; this list includes it.
     let listed = registry.cache(&row).list(ListQuery::default()).await;
     let listed = listed.map_err(|error| refusals::of_cache(&row, "list", error))?;
     let classes = listed.items.iter().map(|class| serde_json::from_slice(&class.json()));

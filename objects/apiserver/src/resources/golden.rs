@@ -1,12 +1,15 @@
-//! Compares the kinds with recorded answers of kube-apiserver 1.37.0. `engram-kubernetes record`
-//! records them again.
+//! Compares defaulting and validation of the built-in kinds with recorded responses of
+//! kube-apiserver 1.37.0. `engram-kubernetes record` records them again.
 //!
-//! Form of `golden/*.txt`: `base <version> <kind> <scope>` and an object; then cases that change
-//! it: `create` and `show` post it, `update` puts it in place of itself, `status` does so through
-//! the subresource; `given` changes what it is put in place of. Changes are `path=json` or `path-`
-//! (removed), joined by ` ; `; `repeat("x",n)` is a long text. Below a case stand the causes, each
-//! to the end of its first line; or `ok` and warnings; or, of `show`, the object. `# differs:`
-//! before a case says why it is not asked for.
+//! Format of `golden/*.txt`: a line `base <version> <kind> <scope>` and an object, followed by
+//! cases that modify the object. `create` and `show` post the modified object, `update` replaces
+//! the base object with it, and `status` does so through the status subresource. `given` modifies
+//! the old object that is replaced. Changes are `path=json` or `path-` (remove), joined by ` ; `;
+//! `repeat("x",n)` produces a long string.
+//!
+//! The expected result is listed below each case: the first line of each error cause, or `ok` and
+//! the warnings, or for `show` the object. `# differs:` before a case skips it and gives the
+//! reason.
 
 use schema::Value;
 use schema::types::{Schema, TypeId};
@@ -51,7 +54,7 @@ impl Base {
         normalized.expect("golden objects have the right types")
     }
 
-    /// The object as it stands before validation on create.
+    /// Returns the object as it is just before validation on create.
     fn prepared(&self, changes: &str) -> Value {
         let mut object = self.normalized(changed(&self.object, changes));
         self.renamed(&mut object, true);
@@ -72,7 +75,7 @@ impl Base {
         self.version == "events.k8s.io/v1"
     }
 
-    /// Events of the newer group are seen by their row in the form of the older.
+    /// Converts an `events.k8s.io` Event to or from the core group's form, which its hooks expect.
     fn renamed(&self, object: &mut Value, to_core: bool) {
         const NAMES: [(&str, &str); 5] = [
             ("regarding", "involvedObject"),
@@ -90,7 +93,8 @@ impl Base {
         }
     }
 
-    /// A pod without what the plugin Priority fills in, which looks at other objects than the pod.
+    /// Removes the pod fields that the Priority admission plugin sets, because that plugin depends
+    /// on other objects.
     fn without_priority(&self, mut object: Value) -> Value {
         if self.kind == "Pod" {
             edit::with(&mut object, "spec", |spec| {
@@ -147,7 +151,7 @@ impl Base {
     }
 }
 
-/// What the registry keeps whatever the client sends.
+/// Preserves the metadata fields that the registry keeps regardless of what the client sends.
 fn keep_system_metadata(new: &mut Value, old: &Value) {
     let (metadata, was) = (edit::make(new, "metadata").expect("an object"), &old["metadata"]);
     edit::take_from(metadata, was, "creationTimestamp");
@@ -175,7 +179,7 @@ fn literal(text: &str) -> Value {
     serde_json::from_str(text).unwrap_or_else(|fault| panic!("{text}: {fault}"))
 }
 
-/// A path in steps: `a.b[0]["c.d"]`.
+/// Splits a path such as `a.b[0]["c.d"]` into its segments.
 fn steps(path: &str) -> Vec<String> {
     let mut steps = Vec::new();
     let mut rest = path;
@@ -229,7 +233,7 @@ fn child<'v>(at: &'v mut Value, step: &str) -> &'v mut Value {
     &mut at[step]
 }
 
-/// Causes as the files have them.
+/// Formats error causes as they appear in the golden files.
 fn causes(errors: &FieldErrors) -> Vec<String> {
     let lines: Vec<String> = errors
         .iter()
@@ -241,7 +245,7 @@ fn causes(errors: &FieldErrors) -> Vec<String> {
     lines
 }
 
-/// Quoted texts of 200 bytes and more are cut.
+/// Truncates quoted strings of 200 bytes or more.
 fn shortened(line: &str) -> String {
     let parts: Vec<String> = line
         .split('"')
@@ -262,7 +266,7 @@ fn shown(mut object: Value) -> Value {
     object
 }
 
-/// The first thing that differs, with both sides.
+/// Describes the first difference between two values, showing both sides.
 fn first_difference(path: &str, ours: &Value, theirs: &Value) -> Option<String> {
     if let (Value::Object(one), Value::Object(other)) = (ours, theirs) {
         let mut keys: Vec<&String> = one.keys().chain(other.keys()).collect();
@@ -313,7 +317,7 @@ fn said(base: &Base, object: &Value, expected: &[&str]) -> Option<String> {
     (ours != theirs).then(|| format!("\n    ours   {ours:?}\n    theirs {theirs:?}"))
 }
 
-/// Runs a file; what differs, and how many cases there were.
+/// Runs the cases of a golden file. Returns the failures and the number of cases.
 fn run(text: &str) -> (Vec<String>, usize) {
     let mut lines = text.lines().peekable();
     let (mut failures, mut count) = (Vec::new(), 0);

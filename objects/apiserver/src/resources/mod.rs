@@ -47,7 +47,7 @@ pub(crate) use self::core::service::reach::{no_endpoints, port_name};
 pub(crate) use self::core::service_account::{AccountTokenCheck, LegacyTokenCheck};
 use crate::registry::{Kind, Kinds};
 
-/// Every kind of which the server knows more than its schema says.
+/// All kinds that have built-in behavior beyond their schema, such as defaults and validation.
 pub static KINDS: Kinds = Kinds::new(ALL).with_old_versions(old_versions::ALL);
 
 const ALL: &[Kind] = &[

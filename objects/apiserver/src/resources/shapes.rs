@@ -1,6 +1,7 @@
-//! Objects of shapes that typed decoding would refuse, given to the rows all the same.
+//! Passes malformed objects, which typed decoding would reject, to the hooks of each kind.
 //!
-//! A kind must not rely on its caller: for any shape of input it reports an error or ignores it.
+//! A kind must not rely on its caller: for input of any shape it reports an error or ignores the
+//! input.
 
 use schema::Value;
 use schema::types::{Schema, Shape};
@@ -11,7 +12,7 @@ use crate::registry::Catalogue;
 use crate::status::FieldErrors;
 use crate::validation::at::At;
 
-/// Every object that the golden files begin with: its group, kind and text.
+/// Returns the group, kind and content of every base object in the golden files.
 fn objects() -> impl Iterator<Item = (String, String, Value)> {
     const FILES: [&str; 8] = [
         include_str!("golden/cluster.txt"),
@@ -33,7 +34,7 @@ fn objects() -> impl Iterator<Item = (String, String, Value)> {
     })
 }
 
-/// The JSON pointers to everything in a value.
+/// Collects the JSON pointers of a value and of everything nested in it.
 fn places(value: &Value, path: &str, found: &mut Vec<String>) {
     found.push(path.to_owned());
     match value {

@@ -1,7 +1,7 @@
 //! Distinguishes simulated nodes and pods from real ones.
 //!
-//! Their addresses are invented and may belong to real hosts on the server's network, so the server
-//! never connects to them.
+//! Simulated addresses are made up and may belong to real hosts on the server's network, so the
+//! server never connects to them.
 
 use schema::Value;
 
@@ -9,19 +9,20 @@ use crate::registry::Registry;
 use crate::status::Status;
 use crate::tables::read::{items, text};
 
-/// Whether a Node is simulated.
+/// Returns whether a Node is simulated.
 pub(crate) fn is_simulated(node: &Value) -> bool {
     node["metadata"]["annotations"]["engram.dev/simulated"].is_string()
 }
 
-/// Whether a user has stopped a simulated Node.
+/// Returns whether a user has stopped a simulated Node.
 pub(crate) fn is_stopped(node: &Value) -> bool {
     node["metadata"]["annotations"]["engram.dev/kubelet"] == "stopped"
 }
 
-/// Whether the address of a pod is invented.
+/// Returns whether a pod is simulated, so that its IP address is made up.
 pub(crate) async fn is_simulated_pod(registry: &Registry, pod: &Value) -> Result<bool, Status> {
-    // A pod outlives its node for a while; its containers still say what ran them.
+    // A pod can outlive its node for a while, but its container IDs still show which runtime ran
+    // them.
     let statuses = items(pod, "status.containerStatuses");
     let runtime = statuses.iter().find_map(|it| text(it, "containerID").split_once("://"));
     match (runtime, text(pod, "spec.nodeName")) {

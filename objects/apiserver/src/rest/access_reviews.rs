@@ -1,6 +1,6 @@
-//! Access reviews, answered by the same authorizers as real requests.
+//! Evaluates access reviews with the same authorizers as real requests.
 //!
-//! Must not know: which resource a question was sent to.
+//! Must not know: which resource a review was sent to.
 
 use schema::Value;
 use serde_json::json;
@@ -16,15 +16,16 @@ const ONE_OF: &str = "exactly one of nonResourceAttributes or resourceAttributes
 /// The subject and scope of a review.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum ReviewSubject<'a> {
-    /// The caller.
+    /// The user who sent the review.
     Asker(&'a User),
     /// The user named in the review.
     Named,
-    /// The same, in a namespace.
+    /// The user named in the review, restricted to this namespace.
     NamedIn(&'a str),
 }
 
-/// Answers whether an action is allowed. *Errors*: 422 for a question without a sense.
+/// Evaluates whether the reviewed action is allowed, and returns the review's status. *Errors*: 422
+/// for an invalid review.
 pub(super) fn answer(
     authorizers: &Authorizers,
     about: ReviewSubject<'_>,
@@ -48,7 +49,7 @@ pub(super) fn answer(
     Ok(status)
 }
 
-/// Lists what a user may do in a namespace.
+/// Lists the actions that a user may perform in a namespace.
 pub(super) fn rules(authorizers: &Authorizers, user: &User, namespace: &str) -> Value {
     let known = authorizers.rules(user, namespace);
     let (objects, pages): (Vec<_>, Vec<_>) =
@@ -78,7 +79,7 @@ fn texts(value: &Value) -> Vec<String> {
     texts.filter_map(Value::as_str).map(str::to_owned).collect()
 }
 
-/// The user that a review names. Unlike the caller, it gets no implicit group.
+/// Returns the user that a review names. Unlike the caller, that user gets no implicit groups.
 fn named(spec: &Value) -> User {
     let extra = spec["extra"].as_object().into_iter().flatten();
     User {
@@ -107,7 +108,8 @@ fn action<'a>(user: &'a User, spec: &'a Value, fields: &'a [FieldTerm]) -> Actio
     Action::on(user, text(on, "verb"), objects)
 }
 
-/// The fields that the objects asked about are selected by, and what cannot be read of it.
+/// Returns the field selector terms of a review, and a message for each selector that cannot be
+/// parsed.
 fn selected(on: &Value) -> (Vec<FieldTerm>, Vec<&'static str>) {
     let mut faults = Vec::new();
     let selector = &on["fieldSelector"];
@@ -136,7 +138,7 @@ fn faults(about: ReviewSubject<'_>, review: &Value) -> FieldErrors {
     let (path, spec) = (FieldPath::new("spec"), &review["spec"]);
     let (objects, page) = (&spec["resourceAttributes"], &spec["nonResourceAttributes"]);
     if objects.is_null() == page.is_null() {
-        // Compat: shown are the names in Go.
+        // Compat: the error shows the Go field names.
         let shown = match page {
             Value::Null => "null".to_owned(),
             page => json!({"Path": text(page, "path"), "Verb": text(page, "verb")}).to_string(),
@@ -189,7 +191,7 @@ fn selector_faults(selector: &Value, spec: &FieldPath, name: &str, errors: &mut 
     }
 }
 
-/// Compat: the refusal names no kind.
+/// Converts field errors to a 422 response. Compat: the error names no kind.
 fn refuse(errors: FieldErrors) -> Result<(), Status> {
     if errors.is_empty() {
         return Ok(());

@@ -1,4 +1,4 @@
-//! An answer on its way out: its head, and a body that is one piece, many pieces or a stream.
+//! HTTP responses, whose body is a single chunk, a list of chunks or a stream.
 //!
 //! Invariant: cached objects are sent as the cached bytes; they are copied into one buffer only for
 //! human-readable output (`pretty`, YAML) or for compression.
@@ -23,7 +23,7 @@ use super::{protobuf, yaml};
 use crate::cache::ListJson;
 use crate::status::Status;
 
-/// From which size on an answer is compressed, in bytes. Compat: kube-apiserver's.
+/// The size in bytes above which a response is compressed. Compat: the same as in kube-apiserver.
 const COMPRESS_FROM_BYTES: u64 = 128 * 1024;
 
 type Chunks = Pin<Box<dyn Stream<Item = io::Result<Bytes>> + Send>>;
@@ -34,7 +34,7 @@ enum Content {
     Stream(Chunks),
 }
 
-/// The body of an answer.
+/// The body of an HTTP response.
 pub(crate) struct Body(Content);
 
 impl Body {
@@ -46,7 +46,7 @@ impl Body {
         Body(Content::Pieces(pieces.into_iter().filter(|piece| !piece.is_empty()).collect()))
     }
 
-    /// All of it, where that is known already.
+    /// Returns all chunks of the body, or `None` if the body is a stream.
     pub(crate) fn pieces_so_far(&self) -> Option<Vec<Bytes>> {
         match &self.0 {
             Content::Pieces(pieces) => Some(pieces.iter().cloned().collect()),
@@ -55,7 +55,8 @@ impl Body {
         }
     }
 
-    /// The same; something is dropped when the stream is.
+    /// Keeps `kept` alive until a streamed body is dropped. For any other body it is dropped
+    /// immediately.
     pub(crate) fn keeping(self, kept: impl Send + 'static) -> Self {
         match self.0 {
             Content::Stream(chunks) => Body::fallible(chunks.map(move |bytes| {
@@ -70,7 +71,8 @@ impl Body {
         Body::fallible(chunks.map(Ok))
     }
 
-    /// A stream whose error breaks the answer off, so that the client does not take it for whole.
+    /// Creates a streamed body in which an error aborts the response, so that the client does not
+    /// mistake it for complete.
     pub(crate) fn fallible(chunks: impl Stream<Item = io::Result<Bytes>> + Send + 'static) -> Self {
         Body(Content::Stream(Box::pin(chunks)))
     }
@@ -116,18 +118,18 @@ impl HttpBody for Body {
     }
 }
 
-/// An answer of any kind.
+/// An HTTP response of the API server.
 pub(crate) type Answer = Response<Body>;
 
-/// An answer without a body.
+/// Builds a response without a body.
 pub(crate) fn bare(code: StatusCode) -> Answer {
     let mut answer = Response::new(Body::empty());
     *answer.status_mut() = code;
     answer
 }
 
-/// 101, with the work on the upgraded connection as a body without bytes. So whatever ends a
-/// stream, or waits for its end, does the same for this connection.
+/// Builds a 101 response whose empty body stream runs the work on the upgraded connection. Code
+/// that ends a stream, or waits for its end, therefore also applies to this connection.
 pub(crate) fn switching(headers: HeaderMap, work: BoxFuture<'static, ()>) -> Answer {
     let mut answer = Response::new(Body::stream(stream::once(work).map(|()| Bytes::new())));
     *answer.status_mut() = StatusCode::SWITCHING_PROTOCOLS;
@@ -135,7 +137,8 @@ pub(crate) fn switching(headers: HeaderMap, work: BoxFuture<'static, ()>) -> Ans
     answer
 }
 
-/// Starts the work of an answer that is [`switching`]: HTTP reads no body of it.
+/// Spawns the work of a [`switching`] response, because the HTTP layer does not poll the body of
+/// a 101.
 pub(crate) fn start_upgraded(answer: &mut Answer) {
     if answer.status() == StatusCode::SWITCHING_PROTOCOLS
         && let Content::Stream(work) = std::mem::replace(answer.body_mut(), Body::empty()).0
@@ -144,7 +147,7 @@ pub(crate) fn start_upgraded(answer: &mut Answer) {
     }
 }
 
-/// Changes the body of an answer, if that is a stream.
+/// Transforms the body of a response if the body is a stream.
 pub(crate) fn map_stream(answer: Answer, change: impl FnOnce(Chunks) -> Chunks) -> Answer {
     answer.map(|body| match body.0 {
         Content::Stream(chunks) => Body(Content::Stream(change(chunks))),
@@ -152,7 +155,7 @@ pub(crate) fn map_stream(answer: Answer, change: impl FnOnce(Chunks) -> Chunks) 
     })
 }
 
-/// An answer of a media type.
+/// Builds a response with the given content type.
 pub(crate) fn typed(code: StatusCode, content_type: &'static str, body: impl Into<Body>) -> Answer {
     let mut answer = Response::new(body.into());
     *answer.status_mut() = code;
@@ -160,7 +163,7 @@ pub(crate) fn typed(code: StatusCode, content_type: &'static str, body: impl Int
     answer
 }
 
-/// Plain text, as for paths that do not exist.
+/// Builds a plain-text response, as used for paths that do not exist.
 pub(crate) fn text(code: StatusCode, text: impl Into<String>) -> Answer {
     let body = Bytes::from(text.into());
     let mut answer = typed(code, "text/plain; charset=utf-8", body);
@@ -169,11 +172,12 @@ pub(crate) fn text(code: StatusCode, text: impl Into<String>) -> Answer {
     answer
 }
 
-/// Marks an answer that has no headers but its own.
+/// Marks a response that must not get the standard headers.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Bare;
 
-/// The response to a malformed request. Compat: Go's HTTP server sends it before any handler runs.
+/// Builds the response to a malformed request. Compat: Go's HTTP server sends it before any handler
+/// runs.
 pub(crate) fn of_no_request(text: &'static str) -> Answer {
     let body = Bytes::from_static(text.as_bytes());
     let mut answer = typed(StatusCode::BAD_REQUEST, "text/plain; charset=utf-8", body);
@@ -181,12 +185,12 @@ pub(crate) fn of_no_request(text: &'static str) -> Answer {
     answer
 }
 
-/// The plain text of a path that does not exist.
+/// Builds the plain-text 404 response for a path that does not exist.
 pub(crate) fn no_such_page() -> Answer {
     text(StatusCode::NOT_FOUND, "404 page not found\n")
 }
 
-/// The answer to a request for which there is no room.
+/// Builds the 429 response for a request that exceeds the concurrency limits.
 pub(crate) fn too_many() -> Answer {
     let words = "Too many requests, please try again later.\n";
     let mut answer = text(StatusCode::TOO_MANY_REQUESTS, words);
@@ -194,7 +198,7 @@ pub(crate) fn too_many() -> Answer {
     answer
 }
 
-/// A document in the form that was asked for.
+/// Builds a response that encodes a document in the negotiated format.
 pub(crate) fn document(code: StatusCode, form: ResponseForm, value: &Value) -> Answer {
     let text = match form.encoding {
         Encoding::Protobuf => return in_protobuf(code, form, value, value.to_string().into()),
@@ -205,7 +209,7 @@ pub(crate) fn document(code: StatusCode, form: ResponseForm, value: &Value) -> A
     typed(code, form.content_type(), Bytes::from(text))
 }
 
-/// A document that is JSON already.
+/// Builds a response from serialized JSON, converting it to the negotiated format if needed.
 pub(crate) fn json(code: StatusCode, form: ResponseForm, json: Bytes) -> Answer {
     if form.encoding == Encoding::Json && !form.pretty {
         return typed(code, form.content_type(), json);
@@ -213,12 +217,12 @@ pub(crate) fn json(code: StatusCode, form: ResponseForm, json: Bytes) -> Answer 
     match serde_json::from_slice::<Value>(&json) {
         Ok(value) if form.encoding == Encoding::Protobuf => in_protobuf(code, form, &value, json),
         Ok(value) => document(code, form, &value),
-        // The stored value is not JSON: let the client see it.
+        // The stored value is not valid JSON, so return it unchanged for the client to see.
         Err(_) => typed(code, form.content_type(), json),
     }
 }
 
-/// A list of cached objects.
+/// Builds a response from a list of cached objects.
 pub(crate) fn list(form: ResponseForm, list: ListJson) -> Answer {
     if form.encoding == Encoding::Json && !form.pretty {
         return typed(StatusCode::OK, form.content_type(), Body(Content::List(Box::new(list))));
@@ -226,7 +230,7 @@ pub(crate) fn list(form: ResponseForm, list: ListJson) -> Answer {
     json(StatusCode::OK, form, list.whole())
 }
 
-/// A refusal.
+/// Builds an error response from a `Status`.
 pub(crate) fn refusal(status: &Status, form: ResponseForm) -> Answer {
     let code = StatusCode::from_u16(status.code).unwrap_or(StatusCode::INTERNAL_SERVER_ERROR);
     let mut answer = json(code, form, Bytes::from(status.to_json()));
@@ -236,7 +240,7 @@ pub(crate) fn refusal(status: &Status, form: ResponseForm) -> Answer {
     answer
 }
 
-/// A refusal by an authorizer.
+/// Builds the error response for a request that failed authorization.
 pub(crate) fn refusal_of_access(status: &Status, form: ResponseForm) -> Answer {
     let mut answer = refusal(status, form);
     if status.code == 403 {
@@ -246,11 +250,12 @@ pub(crate) fn refusal_of_access(status: &Status, form: ResponseForm) -> Answer {
     answer
 }
 
-/// The JSON of an answer that is sent in protobuf, for the audit log.
+/// The JSON form of a protobuf response, kept for the audit log.
 #[derive(Debug, Clone)]
 pub(crate) struct AuditedJson(pub(crate) Bytes);
 
-/// Compat: what has no form in protobuf, such as the list of paths, is sent as JSON.
+/// Builds a protobuf response. Compat: a document without a protobuf encoding, such as the list of
+/// paths, is sent as JSON.
 fn in_protobuf(code: StatusCode, form: ResponseForm, value: &Value, json: Bytes) -> Answer {
     let Ok(bytes) = protobuf::document(value) else {
         return typed(code, ResponseForm::PLAIN.content_type(), json);
@@ -260,15 +265,15 @@ fn in_protobuf(code: StatusCode, form: ResponseForm, value: &Value, json: Bytes)
     answer
 }
 
-/// Adds a header whose value may be anything that a client or an object said.
+/// Appends a header whose value may be arbitrary text from a client or an object.
 pub(crate) fn header(answer: &mut Answer, name: HeaderName, value: &str) {
-    // A value that no header can carry is left out rather than the answer spoiled.
+    // Omit a value that is not valid in a header, rather than fail the response.
     if let Ok(value) = HeaderValue::from_str(value) {
         answer.headers_mut().append(name, value);
     }
 }
 
-/// Compresses a large answer when the client takes it.
+/// Compresses a large response if the client accepts gzip.
 pub(crate) async fn compressed(answer: Answer, accept_encoding: &str) -> Answer {
     let takes = accept_encoding.split(',').any(|one| one.trim().starts_with("gzip"));
     let large = answer.body().size_hint().lower() > COMPRESS_FROM_BYTES;
@@ -278,7 +283,8 @@ pub(crate) async fn compressed(answer: Answer, accept_encoding: &str) -> Answer 
         Content::List(list) if takes && large => list,
         other => return Response::from_parts(head, Body(other)),
     };
-    // Compressing a list of ten thousand takes a while: not on the threads that serve.
+    // Compressing a list of ten thousand objects is slow, so keep it off the threads that serve
+    // requests.
     let compressed = tokio::task::spawn_blocking(move || gzip(pieces)).await;
     let Ok(Ok(bytes)) = compressed else {
         head.status = StatusCode::INTERNAL_SERVER_ERROR;

@@ -1,7 +1,7 @@
-//! Reads a request body within limits and decodes it by its media type.
+//! Reads a request body within limits and decodes it according to its media type.
 //!
-//! Invariants: no more than the limit is ever held; errors have kube-apiserver's messages, and no
-//! input causes a panic. Must not know: what is done with the object.
+//! Invariants: no more than the size limit is ever buffered; errors have kube-apiserver's messages,
+//! and no input causes a panic. Must not know: what is done with the object.
 
 use bytes::Bytes;
 use http_body_util::{BodyExt as _, LengthLimitError, Limited};
@@ -15,7 +15,7 @@ use crate::registry::{BodyType, CustomRules, Input, fields, refusals};
 use crate::status::UnregisteredKind;
 use crate::status::{Reason, Status};
 
-/// The media types of objects in bodies.
+/// The supported media types of an object in a request body.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Media {
     Json,
@@ -23,7 +23,7 @@ pub(crate) enum Media {
     Protobuf,
 }
 
-/// What the media types are called when another one comes.
+/// The accepted media types, as listed in the error for an unsupported type.
 const ACCEPTED: [&str; 3] =
     ["application/json", "application/yaml", "application/vnd.kubernetes.protobuf"];
 
@@ -39,8 +39,8 @@ impl Media {
     }
 }
 
-/// The media type without parameters, in lower case; empty if the header is missing, `None` if it
-/// is invalid.
+/// Returns the media type in lower case and without parameters. Returns an empty string if the
+/// header is missing, and `None` if it is invalid.
 pub(crate) fn media_type(content_type: Option<&str>) -> Option<String> {
     let Some(text) = content_type else { return Some(String::new()) };
     let mut parts = text.split(';').map(str::trim);
@@ -49,7 +49,7 @@ pub(crate) fn media_type(content_type: Option<&str>) -> Option<String> {
     (parameters && (media.is_empty() || media.contains('/'))).then_some(media)
 }
 
-/// Reads all of a body. *Errors*: it is too large, or the client went away.
+/// Reads a whole request body. *Errors*: the body is too large, or the client disconnected.
 pub(crate) async fn read<B>(body: B) -> Result<Bytes, Status>
 where
     B: http_body::Body<Data = Bytes>,
@@ -64,10 +64,12 @@ where
     }
 }
 
-/// Estimates how much JSON a body stands for, in bytes, without decoding it. YAML aliases and the
-/// `copy` operations of a JSON patch multiply it; the estimate errs on the large side.
+/// Estimates the size in bytes of the JSON that a body expands to, without decoding it. YAML
+/// aliases and the `copy` operations of a JSON patch multiply the size; the estimate errs on the
+/// large side.
 pub(crate) fn expanded_bytes(content_type: Option<&str>, bytes: &[u8]) -> usize {
-    /// The YAML reader lets 99 of 100 values come from aliases.
+    /// The maximum expansion by YAML aliases: the reader allows 99 of 100 values to come from
+    /// aliases.
     const ALIAS_FACTOR: usize = 100;
     let has = |word: &[u8]| bytes.windows(word.len()).any(|window| window == word);
     match media_type(content_type).unwrap_or_default().as_str() {
@@ -81,9 +83,10 @@ pub(crate) fn expanded_bytes(content_type: Option<&str>, bytes: &[u8]) -> usize 
     }
 }
 
-/// Decodes an object of the wanted kind.
+/// Decodes an object of the expected kind.
 ///
-/// *Errors*: bytes that are no object, another kind or version, values of wrong types.
+/// *Errors*: the body is not an object, has another kind or version, or has values of the wrong
+/// type.
 pub(crate) fn object(
     schema: &Schema,
     wanted: &BodyType,
@@ -116,7 +119,8 @@ pub(crate) fn object(
         check_custom_kind(wanted, &meta, &value, bytes, &unrecognized)?;
     }
     check_kind(schema, wanted, &meta, &refused, &unrecognized).map_err(|status| {
-        // Compat: a body is first read as the kind that it says it is.
+        // Compat: the body is first decoded as the kind that it declares, and that error takes
+        // precedence.
         let (group, version) = meta.api_version.split_once('/').unwrap_or(("", &meta.api_version));
         let itself = schema.kind(group, version, &meta.kind);
         let read = itself.map(|id| typed::normalize(schema, id, value.clone()));
@@ -134,7 +138,8 @@ pub(crate) fn object(
     let empty_parts = typed::empty_parts(schema, wanted.type_id, &value);
     fields::mark_reset(&mut value);
     let mut value = typed::normalize_sent(schema, wanted.type_id, value).map_err(|error| {
-        // Compat: the metadata of custom objects is read by itself.
+        // Compat: the metadata of a custom object is decoded separately, which changes the error's
+        // path.
         let said = error.message.replace("ObjectMeta.metadata.", "ObjectMeta.");
         let words: &dyn std::fmt::Display = if custom.is_some() { &said } else { &error };
         refused(wanted.kind, wanted.version, words)
@@ -162,7 +167,7 @@ fn from_protobuf(
             wanted.kind
         ))
     };
-    // What the envelope does not say is what is wanted.
+    // A kind or version that is missing from the envelope defaults to the expected value.
     check_kind(schema, wanted, &meta, &refused, unrecognized)?;
     let mut value = protobuf::decode_request(schema, wanted.type_id, bytes)
         .map_err(|error| refused(wanted.kind, wanted.version, &error))?;
@@ -170,8 +175,9 @@ fn from_protobuf(
     Ok(Input { value, ..Input::default() })
 }
 
-/// Compat: custom objects have no types by which a missing kind could be inferred, and one of the
-/// same group is taken for the right one until it is validated.
+/// Checks the kind and version of a custom object. Compat: a missing kind cannot be inferred,
+/// because custom objects have no Go types, and a wrong kind in the same group is reported only as
+/// a validation error.
 fn check_custom_kind(
     wanted: &BodyType,
     meta: &TypeMeta,
@@ -249,7 +255,7 @@ fn name_kind(value: &mut Value, wanted: &BodyType) {
     }
 }
 
-/// The beginning of a body, for error messages.
+/// Formats the beginning of a body for error messages.
 fn summary(bytes: &[u8]) -> String {
     const SHOWN: usize = 30;
     let shown = &bytes[..bytes.len().min(SHOWN)];
@@ -264,7 +270,7 @@ fn summary(bytes: &[u8]) -> String {
     }
 }
 
-/// Decodes `DeleteOptions`; none when there is no body.
+/// Decodes `DeleteOptions`. Returns `None` if the body is empty.
 pub(crate) fn delete_options(
     schema: &Schema,
     content_type: Option<&str>,

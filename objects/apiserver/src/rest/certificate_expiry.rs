@@ -8,18 +8,19 @@ use credentials::reload::{Expiry, Reloading};
 
 use crate::metrics::{Family, MetricFamily};
 
-/// The store has the same series, so one alert serves both.
+/// The name of the expiry metric. The store exports the same metric, so one alert covers both.
 const METRIC: &str = "engram_certificate_expiration_timestamp_seconds";
 const WARNING_INTERVAL: Duration = Duration::from_secs(3600);
 
 type Source = Box<dyn Fn() -> Vec<Expiry> + Send + Sync>;
 
-/// The certificate files in use, each with its labels `listener` and `usage`.
+/// The certificate files in use, each with its `listener` and `usage` metric labels.
 #[derive(Default)]
 pub(crate) struct CertificateExpiries(Vec<(&'static str, &'static str, Source)>);
 
 impl CertificateExpiries {
-    /// Adds the files of a value. `usage` is that of its certificates that are not CAs.
+    /// Registers a set of certificate files. `usage` labels those of its certificates that are not
+    /// CAs.
     pub(crate) fn add<T: Send + Sync + 'static>(
         &mut self,
         listener: &'static str,
@@ -30,7 +31,7 @@ impl CertificateExpiries {
         self.0.push((listener, usage, Box::new(move || files.expiries())));
     }
 
-    /// Returns its part of `/metrics`.
+    /// Returns the certificate expiry series for `/metrics`.
     pub(crate) fn metrics(&self) -> MetricFamily {
         let mut earliest = BTreeMap::new();
         for (listener, usage, source) in &self.0 {

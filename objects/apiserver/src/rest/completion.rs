@@ -1,9 +1,10 @@
-//! Finishes write requests whose client has hung up or whose timeout has passed.
+//! Finishes write requests whose client has disconnected or whose timeout has passed.
 //!
 //! Invariants: a request that has sent nothing to the store is cancelled, so it cannot take effect
-//! later. A request that has sent a write goes on for [`FINISH_TIMEOUT`] at most, so that it takes
-//! or undoes its other steps (a Service's addresses, a quota's usage, an eviction) and the audit
-//! log gets its real result. It keeps its seat, which bounds the number of such requests.
+//! later. A request that has sent a write continues for at most [`FINISH_TIMEOUT`], so that it
+//! completes or undoes its other steps (a Service's addresses, a quota's usage, an eviction) and
+//! the audit log gets its real result. It keeps its concurrency seat, which bounds the number of
+//! such requests.
 
 use futures::FutureExt as _;
 use futures::future::BoxFuture;
@@ -13,7 +14,7 @@ use super::answer::Answer;
 use super::limits::FINISH_TIMEOUT;
 use crate::storage::WriteProgress;
 
-/// Sends the client a response while the handler goes on.
+/// A channel for sending the client a response while the handler continues.
 pub(super) type EarlyResponse = oneshot::Sender<Answer>;
 
 /// The write requests that are running, with or without a client.
@@ -21,7 +22,8 @@ pub(super) type EarlyResponse = oneshot::Sender<Answer>;
 pub(crate) struct RunningWrites(watch::Sender<()>);
 
 impl RunningWrites {
-    /// Runs a handler. *Cancellation*: see the module's invariants.
+    /// Runs a write handler. *Cancellation*: the handler is cancelled if it has not written to the
+    /// store yet, and otherwise continues in the background for a limited time.
     pub(super) async fn run<F>(&self, handler: impl FnOnce(EarlyResponse) -> F) -> Answer
     where
         F: Future<Output = Answer> + Send + 'static,
@@ -40,14 +42,14 @@ impl RunningWrites {
         }
     }
 
-    /// Waits until none is left.
+    /// Waits for all running writes to finish, for at most `FINISH_TIMEOUT`.
     pub(crate) async fn finished(&self) {
         drop(tokio::time::timeout(FINISH_TIMEOUT, self.0.closed()).await);
     }
 }
 
 struct RunningWrite {
-    /// `None` once it has returned.
+    /// The handler's future; `None` once it has completed.
     handler: Option<BoxFuture<'static, Answer>>,
     progress: WriteProgress,
     counted: watch::Receiver<()>,

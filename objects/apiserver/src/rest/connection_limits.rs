@@ -1,4 +1,4 @@
-//! Bounds the number of connections, and the time for which one may stay unused.
+//! Limits the number of connections, and how long a connection may stay idle.
 
 use std::io;
 use std::pin::Pin;
@@ -20,12 +20,12 @@ impl OpenRequests {
         self.0.subscribe()
     }
 
-    /// Returns once no request has been open for this long.
+    /// Waits until the connection has had no open request for `timeout`.
     pub(super) async fn idle_for(&self, timeout: Duration) {
         loop {
             self.0.closed().await;
             let mut opened = self.0.subscribe();
-            // A request may have been opened between those two lines.
+            // A request may have been opened between `closed` and `subscribe`.
             if self.0.receiver_count() == 1
                 && tokio::time::timeout(timeout, opened.changed()).await.is_err()
             {

@@ -1,7 +1,7 @@
-//! Connections: accepted, encrypted, spoken to as HTTP/1.1 or HTTP/2, ended.
+//! Accepts connections, performs the TLS handshake, serves HTTP/1.1 or HTTP/2, and closes them.
 //!
-//! Invariants: one connection never holds up another, nor the accepting; when the server stops,
-//! requests under way are answered, if they do not take too long.
+//! Invariants: a connection never blocks another connection or the accept loop. When the server
+//! stops, in-flight requests are completed unless they take too long.
 
 use std::convert::Infallible;
 use std::io;
@@ -28,21 +28,24 @@ use super::request_info::Peer;
 use crate::access::client_certificate::ClientCertificates;
 use crate::calls::{CallBody, TCP_KEEPALIVE};
 
-/// How often an idle HTTP/2 peer is asked whether it is still there, and how long it may think.
+/// The interval between keepalive pings to an idle HTTP/2 peer, and the timeout for its reply.
 const KEEP_ALIVE: Duration = Duration::from_secs(30);
-/// Cancelled requests that may wait to be accepted; more end the connection. tokio lets a task read
-/// fewer than this over TLS in one turn, and each turn accepts them all.
+/// The maximum number of cancelled requests that may wait to be accepted; more close the
+/// connection. tokio lets a task read fewer than this over TLS in one turn, and each turn accepts
+/// them all.
 const RESETS_MAX: usize = 32_768;
-/// Streams that h2 may reject in the life of a connection, for example because of late frames. The
-/// limit bounds the memory of a client that reads no rejections.
+/// The maximum number of streams that h2 may reject during a connection's lifetime, for example
+/// because of late frames. The limit bounds the memory used for a client that does not read the
+/// rejections.
 const STREAM_ERRORS_MAX: usize = 100_000;
-/// Lines in the header of an HTTP/1 request. A proxy sends one for each group of a user.
+/// The maximum number of header lines in an HTTP/1 request. An authenticating proxy sends one line
+/// for each of a user's groups.
 const HEADER_LINES_MAX: usize = 4096;
 
-/// Returns the TLS configuration for a new connection.
+/// A function that returns the current TLS configuration for a new connection.
 type CurrentTls = Arc<dyn Fn() -> Arc<rustls::ServerConfig> + Send + Sync>;
 
-/// Serves until the shutdown; returns when the connections have ended.
+/// Serves connections until shutdown, and returns once they have closed.
 pub(crate) async fn serve(
     listener: TcpListener,
     tls: CurrentTls,
@@ -63,7 +66,7 @@ pub(crate) async fn serve(
     }
     drop(listener);
     let ended = async { while connections.join_next().await.is_some() {} };
-    // What has not ended by now is cut by dropping its task.
+    // Connections that are still open after the timeout are closed by dropping their tasks.
     drop(tokio::time::timeout(REQUEST_TIMEOUT, ended).await);
     drop(connections);
     door.writes.finished().await;
@@ -130,7 +133,7 @@ async fn serve_http(
     } else {
         let connection = http1::Builder::new()
             .timer(TokioTimer::new())
-            // It runs while a connection is idle, too.
+            // The header read timeout also applies while a connection is idle.
             .header_read_timeout(IDLE_TIMEOUT)
             .max_headers(HEADER_LINES_MAX)
             .max_buf_size(HEAD_BYTES_MAX as usize)
@@ -160,12 +163,12 @@ fn http2_builder() -> http2::Builder<TokioExecutor> {
     builder
 }
 
-/// Listens on an address. *Errors*: of the system, for instance "address in use".
+/// Binds a listener to an address. *Errors*: an OS error such as "address in use".
 pub(crate) fn listen(address: std::net::SocketAddr) -> io::Result<TcpListener> {
     use socket2::{Domain, Protocol, Socket, Type};
     const BACKLOG: i32 = 1024;
     let socket = Socket::new(Domain::for_address(address), Type::STREAM, Some(Protocol::TCP))?;
-    // A server that was just stopped must be able to come back to its port.
+    // Allow a restarted server to bind its port again immediately.
     socket.set_reuse_address(true)?;
     socket.set_nonblocking(true)?;
     socket.bind(&address.into())?;

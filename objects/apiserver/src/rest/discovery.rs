@@ -1,7 +1,7 @@
-//! The discovery documents, plain and aggregated.
+//! Builds the discovery documents, in the legacy and the aggregated format.
 //!
-//! Invariants: everything comes from the rows that are served and from the table of extensions; the
-//! documents are made once, and their ETag is a hash of their bytes. Compat: kube-apiserver 1.37.
+//! Invariants: all content comes from the served resources and the table of extension servers. The
+//! documents are built once, and their ETag is a hash of their bytes. Compat: kube-apiserver 1.37.
 
 use std::cmp::Reverse;
 use std::collections::HashMap;
@@ -16,7 +16,7 @@ use values::versions;
 use crate::aggregation::priorities::{self, Priorities};
 use crate::aggregation::{Extension, Extensions};
 
-/// Every document, ready to be sent.
+/// The discovery documents for one set of served resources.
 #[derive(Debug)]
 pub(crate) struct Discovery {
     groups: Vec<Group>,
@@ -29,7 +29,7 @@ pub(crate) struct Discovery {
 #[derive(Debug)]
 pub(crate) struct TaggedDocument {
     pub(crate) document: Bytes,
-    /// With its quotation marks.
+    /// The ETag, including its quotation marks.
     pub(crate) etag: String,
 }
 
@@ -43,12 +43,13 @@ struct Group {
 struct ServedVersion {
     name: Name,
     resources: Vec<Arc<ResourceFacts>>,
-    /// The server that serves it in place of `resources`.
+    /// The extension server that serves this version instead of `resources`, if any.
     extension: Option<Extension>,
 }
 
 impl Discovery {
-    /// Of these rows and extensions, by priority: the first version of a group is preferred.
+    /// Builds discovery from resources and extension servers, ordered by priority. The first
+    /// version of a group is its preferred version.
     pub(crate) fn new<'a>(
         rows: impl Iterator<Item = &'a Arc<ResourceFacts>>,
         extensions: &Extensions,
@@ -67,19 +68,19 @@ impl Discovery {
         Discovery { groups, by_name, core: OnceLock::new(), named: OnceLock::new() }
     }
 
-    /// `/api`, aggregated, and its ETag.
+    /// Returns the aggregated discovery document for `/api`, with its ETag.
     pub(crate) fn core(&self) -> &TaggedDocument {
         let core = self.groups.iter().filter(|group| group.name.is_empty());
         self.core.get_or_init(|| aggregated(core))
     }
 
-    /// `/apis`, aggregated, and its ETag.
+    /// Returns the aggregated discovery document for `/apis`, with its ETag.
     pub(crate) fn named(&self) -> &TaggedDocument {
         let named = self.groups.iter().filter(|group| !group.name.is_empty());
         self.named.get_or_init(|| aggregated(named))
     }
 
-    /// `/api`.
+    /// Returns the `APIVersions` document for `/api`.
     pub(crate) fn api_versions(&self, address: &str) -> Value {
         let core = self.group("");
         let versions: Vec<_> = core.iter().flat_map(|g| &g.versions).map(|v| &v.name).collect();
@@ -91,14 +92,14 @@ impl Discovery {
         })
     }
 
-    /// `/apis`.
+    /// Returns the `APIGroupList` document for `/apis`.
     pub(crate) fn group_list(&self) -> Value {
         let named = self.groups.iter().filter(|group| !group.name.is_empty());
         let groups: Vec<Value> = named.map(Group::document).map(Value::Object).collect();
         json!({"kind": "APIGroupList", "apiVersion": "v1", "groups": groups})
     }
 
-    /// `/apis/<group>`.
+    /// Returns the `APIGroup` document for `/apis/<group>`.
     pub(crate) fn api_group(&self, group: &str) -> Option<Value> {
         let mut document = self.group(group).filter(|group| !group.name.is_empty())?.document();
         document.insert("kind".to_owned(), "APIGroup".into());
@@ -106,7 +107,7 @@ impl Discovery {
         Some(Value::Object(document))
     }
 
-    /// `/api/<version>` and `/apis/<group>/<version>`.
+    /// Returns the `APIResourceList` document for `/api/<version>` or `/apis/<group>/<version>`.
     pub(crate) fn resource_list(&self, group: &str, version: &str) -> Option<Value> {
         let group = self.group(group)?;
         let version = group.versions.iter().find(|one| one.name == version)?;
@@ -118,7 +119,7 @@ impl Discovery {
                 rows.push((&facts.plural, subresource(facts, sub, name)));
             }
         }
-        // Subresources stay behind their resource, in their own order.
+        // The stable sort keeps subresources after their resource, in their original order.
         rows.sort_by_key(|(name, _)| *name);
         let rows: Vec<Value> = rows.into_iter().map(|(_, row)| row).collect();
         let mut document = json!({
@@ -126,19 +127,19 @@ impl Discovery {
             "groupVersion": group.with(&version.name),
             "resources": rows,
         });
-        // Compat: the core list has none.
+        // Compat: the resource list of the core group has no `apiVersion`.
         if !group.name.is_empty() {
             document["apiVersion"] = "v1".into();
         }
         Some(document)
     }
 
-    /// Whether there is such a group.
+    /// Returns whether this API group is served.
     pub(crate) fn has_group(&self, group: &str) -> bool {
         self.by_name.contains_key(group)
     }
 
-    /// The paths of all groups and versions, for `/`.
+    /// Returns the paths of all groups and versions, for the index at `/`.
     pub(crate) fn paths(&self) -> Vec<String> {
         let mut paths = vec!["/apis".to_owned(), "/apis/".to_owned()];
         for group in &self.groups {
@@ -190,7 +191,7 @@ impl Group {
         self.versions.iter().map(|version| version.priorities(&self.name).group).max()
     }
 
-    /// `apps/v1`, and `v1` of the core group.
+    /// Returns the group version string, such as `apps/v1`, or `v1` for the core group.
     fn with(&self, version: &str) -> String {
         if self.name.is_empty() { version.to_owned() } else { format!("{}/{version}", self.name) }
     }
@@ -297,7 +298,8 @@ fn aggregated_resource(facts: &ResourceFacts) -> Value {
     names(&mut row, facts);
     if !facts.subresources.is_empty() {
         let sub = |sub: &SubresourceFacts| {
-            // Compat: the group and version of a kind of the same list stay empty.
+            // Compat: group and version are left empty if they are the same as the parent
+            // resource's.
             let (group, version) =
                 if is_foreign(facts, sub) { (&*sub.group, &*sub.version) } else { ("", "") };
             let kind = json!({"group": group, "version": version, "kind": sub.kind});

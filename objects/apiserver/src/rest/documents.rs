@@ -17,26 +17,27 @@ use crate::aggregation::{Aggregator, Extensions, open_api};
 use crate::registry::{Catalogue, Registry, ServedResource};
 use crate::status::Status;
 
-/// The documents as they were made last.
+/// A cache of the most recently built discovery and OpenAPI documents.
 #[derive(Debug)]
 pub(crate) struct Documents {
     last: ArcSwap<OfOneMoment>,
     aggregator: Arc<Aggregator>,
-    /// Held while the v2 document is built, which takes much memory.
+    /// A lock held while the OpenAPI v2 document is built, because that uses a lot of memory.
     v2_turn: Arc<Mutex<()>>,
 }
 
-/// The documents of one catalogue.
+/// The discovery and OpenAPI documents for one state of the catalogue.
 #[derive(Debug)]
 pub(crate) struct OfOneMoment {
     catalogue: Arc<Catalogue>,
     extensions: Arc<Extensions>,
     apis: Arc<RuntimeConfig>,
-    /// The v2 document in JSON and in protobuf, and its hash, if extensions add to it.
+    /// The OpenAPI v2 document in JSON and in protobuf, and its hash, if extension servers add to
+    /// it.
     merged_v2: OnceLock<Option<(Bytes, Bytes, String)>>,
     discovery: OnceLock<Discovery>,
     open_api: OnceLock<Arc<OpenApi>>,
-    /// The documents that were made before: those that would be the same are taken over.
+    /// The previously built OpenAPI documents, from which unchanged documents are reused.
     before: Option<Arc<OpenApi>>,
 }
 
@@ -64,24 +65,24 @@ impl OfOneMoment {
         self.catalogue.resources().iter().filter(|row| self.apis.serves(row)).collect()
     }
 
-    /// What there is to be asked for.
+    /// Returns the discovery documents, building them on first use.
     pub(crate) fn discovery(&self) -> &Discovery {
         let rows = || self.resources().into_iter().map(|row| &row.facts);
         self.discovery.get_or_init(|| Discovery::new(rows(), &self.extensions))
     }
 
-    /// What it looks like.
+    /// Returns the OpenAPI documents, building them on first use.
     pub(crate) fn open_api(&self) -> &OpenApi {
         self.open_api.get_or_init(|| Arc::new(self.describe()))
     }
 
-    /// `/openapi/v3`, with the documents of extensions.
+    /// Returns the `/openapi/v3` index, including the documents of extension servers.
     pub(crate) fn open_api_index(&self) -> Bytes {
         let ours = self.open_api().index().bytes;
         open_api::merged_index(&ours, &self.extensions).map_or(ours, |it| it.to_string().into())
     }
 
-    /// `/openapi/v2`, with the parts of extensions.
+    /// Returns the `/openapi/v2` document, merged with those of extension servers, and its hash.
     fn open_api_v2(&self, in_protobuf: bool) -> (Bytes, String) {
         let ours = self.open_api().document_v2();
         let merged = self.merged_v2.get_or_init(|| {
@@ -110,7 +111,7 @@ impl OfOneMoment {
 }
 
 impl Documents {
-    /// Of what is served now.
+    /// Creates the cache for the currently served resources.
     pub(crate) fn new(
         registry: &Registry,
         aggregator: Arc<Aggregator>,
@@ -120,8 +121,8 @@ impl Documents {
         Self { last: ArcSwap::from_pointee(first), aggregator, v2_turn: Arc::default() }
     }
 
-    /// `/openapi/v2` and the hash of its JSON. Each change of a definition makes it anew, on a
-    /// thread that serves no requests.
+    /// Returns the `/openapi/v2` document and the hash of its JSON. It is rebuilt after each change
+    /// of a definition, on a thread that serves no requests.
     pub(crate) async fn open_api_v2(
         &self,
         registry: &Registry,
@@ -136,7 +137,7 @@ impl Documents {
         tokio::task::spawn_blocking(build).await.map_err(Status::internal)
     }
 
-    /// The documents of what is served now.
+    /// Returns the documents for the currently served resources.
     pub(crate) fn now(&self, registry: &Registry) -> Arc<OfOneMoment> {
         let (known, catalogue) = (self.last.load_full(), registry.catalogue());
         let extensions = self.aggregator.extensions();

@@ -44,14 +44,15 @@ use crate::storage::WriteProgress;
 
 const TOO_LATE: &str = "request did not complete within the allotted timeout";
 
-/// Answers a request for a connection into an object; none for any other request.
+/// A function that handles a streaming request to a pod, service or node, and returns `None` for
+/// any other request.
 type StreamRoute = for<'a> fn(
     &'a Arc<ApiState>,
     &'a RequestInfo,
     &'a mut CallBody,
 ) -> Option<BoxFuture<'a, Answer>>;
 
-/// What the door is made of.
+/// The state shared by all request handlers of the API server.
 pub(crate) struct ApiState {
     pub(crate) registry: Arc<Registry>,
     pub(crate) authenticator: Authenticator,
@@ -70,9 +71,9 @@ pub(crate) struct ApiState {
     pub(crate) writes: RunningWrites,
     pub(crate) apis: Arc<RuntimeConfig>,
     pub(crate) watch_turns: WatchTurns,
-    /// `host:port`, as discovery reports it.
+    /// The server's `host:port`, as reported in discovery.
     pub(crate) address: String,
-    /// Ends watches when the server stops.
+    /// The token that is cancelled when the server stops, which ends watches.
     pub(crate) shutdown: CancellationToken,
 }
 
@@ -85,7 +86,7 @@ impl std::fmt::Debug for ApiState {
 impl ApiState {
     /// Handles one request.
     ///
-    /// *Cancellation*: a write that has reached the store goes on; see `completion`.
+    /// *Cancellation*: a write that has reached the store continues; see `completion`.
     pub(crate) async fn answer(
         self: Arc<Self>,
         request: Request<CallBody>,
@@ -106,7 +107,7 @@ impl ApiState {
         let (head, mut body) = request.into_parts();
         let answer = self.answer_to(Request::from_parts(head, &mut body), &shown, early).await;
         // An HTTP/2 stream whose request is not fully read is reset, often before its response is
-        // sent: a client that is refused early would not learn why.
+        // sent. Without draining, a client that is rejected early would not see the reason.
         drain(&mut body).await;
         answer
     }
@@ -145,7 +146,7 @@ impl ApiState {
         answer::compressed(answer, &accept_encoding).await
     }
 
-    /// The filters, in their order.
+    /// Runs a request through the filter chain, in order, and then through its handler.
     async fn filtered(
         self: &Arc<Self>,
         request: Request<&mut CallBody>,
@@ -175,7 +176,7 @@ impl ApiState {
                 record.impersonates(&ask.attributes.user);
             }
             let verdict = self.authorizers.verdict(&ask.attributes.action());
-            // A refused impersonation is the only decision made for this request.
+            // If impersonation was denied, that is the only decision made for this request.
             let is_same = verdict.is_allowed == authorized.is_ok();
             let reason = if is_same { &verdict.reason[..] } else { "" };
             record.decided(authorized.is_ok(), reason);
@@ -201,7 +202,7 @@ impl ApiState {
         resource.is_some_and(|resource| !self.apis.serves(&resource))
     }
 
-    /// Answers within the limits of number and time.
+    /// Handles a request within the concurrency limits and the request timeout.
     async fn limited(
         self: &Arc<Self>,
         ask: &RequestInfo,
@@ -212,7 +213,7 @@ impl ApiState {
     ) -> Answer {
         let limit = timeout(ask).unwrap_or(REQUEST_TIMEOUT);
         let deadline = tokio::time::Instant::now() + limit;
-        // Compat: a request waits for a quarter of its time at most.
+        // Compat: a request waits for a seat for at most a quarter of its timeout.
         let seat = self.seats.take(class, &self.registry, ask, limit / 4).await;
         let Some(seat) = seat else { return answer::too_many() };
         let extension = self.aggregator.route(&ask.attributes.path);
@@ -224,7 +225,8 @@ impl ApiState {
         let answer = async {
             let Some(extension) = extension else { return self.routed(ask, body).await };
             let body = std::mem::take(body.body);
-            // An extension server has its own limit, so one that hangs holds no seat here.
+            // Release the seat, so that a hanging extension server cannot hold it. That server has
+            // its own limit.
             drop(seat);
             Box::pin(proxy::answer(self, ask, &extension, id, body)).await
         };
@@ -236,7 +238,7 @@ impl ApiState {
         let has_written = WriteProgress::current().is_some_and(|it| it.has_started());
         let Some(early) = early.filter(|_| has_written) else { return late };
         stamp(late.headers_mut(), id);
-        // The client may be gone.
+        // The client may have disconnected.
         drop(early.send(late));
         answer.await
     }
@@ -264,7 +266,7 @@ impl ApiState {
         user.map_err(|_| Status::unauthorized())
     }
 
-    /// The response to a client whose credential is invalid.
+    /// Builds the response to a client whose credential is invalid.
     fn unknown(
         &self,
         head: Parts,
@@ -280,7 +282,7 @@ impl ApiState {
         answer::refusal(status, form)
     }
 
-    /// Whether the user may, as the one that the request names. *Errors*: 400, 401, 403.
+    /// Applies impersonation, then authorizes the request. *Errors*: 400, 401, 403.
     async fn authorize(&self, ask: &mut RequestInfo) -> Result<(), Status> {
         self.authorizers.check_known(&ask.attributes)?;
         if let Some(wanted) = impersonation::wanted(&ask.headers)? {
@@ -292,10 +294,10 @@ impl ApiState {
     }
 }
 
-/// What is learned of a request on its way.
+/// The information collected about a request as it passes through the filters.
 #[derive(Default)]
 struct Notes {
-    /// What its answer and its record are called.
+    /// The audit ID.
     id: String,
     labels: Labels,
     record: Option<Record>,
@@ -303,7 +305,8 @@ struct Notes {
     early: Option<EarlyResponse>,
 }
 
-/// Reads what is left of a request that was answered early: so much, and for so long.
+/// Reads and discards the rest of a request body after an early response, within a size and time
+/// limit.
 async fn drain<B: http_body::Body<Data = Bytes> + Unpin>(body: &mut B) {
     if body.is_end_stream() {
         return;
@@ -317,11 +320,11 @@ async fn drain<B: http_body::Body<Data = Bytes> + Unpin>(body: &mut B) {
             }
         }
     };
-    // What is not there by then is not waited for.
+    // Data that has not arrived by the timeout is left unread.
     drop(tokio::time::timeout(UNREAD_TIMEOUT, rest).await);
 }
 
-/// What every answer to a request has.
+/// Adds the headers that every response has: the audit ID and `Cache-Control`.
 fn stamp(headers: &mut HeaderMap, id: &str) {
     let id = HeaderValue::from_str(id).expect("hexadecimal, or a header's text");
     headers.insert(AUDIT_ID, id);
@@ -332,7 +335,7 @@ fn stamp(headers: &mut HeaderMap, id: &str) {
 
 const AUDIT_ID: HeaderName = HeaderName::from_static("audit-id");
 
-/// What the client calls its request, else a random UUID.
+/// Returns the audit ID that the client sent, or else a random UUID.
 fn audit_id(headers: &HeaderMap) -> String {
     if let Some(Ok(id)) = headers.get(AUDIT_ID).map(HeaderValue::to_str)
         && !id.is_empty()
@@ -342,7 +345,7 @@ fn audit_id(headers: &HeaderMap) -> String {
     uuid::Uuid::new_v4().to_string()
 }
 
-/// `timeout` of the query, as Go writes durations: no longer than ours.
+/// Parses the `timeout` query parameter as a Go duration, capped at the server's request timeout.
 fn timeout(ask: &RequestInfo) -> Option<Duration> {
     let nanos = values::duration::parse(ask.query.first("timeout")?).ok()?;
     let limit = Duration::from_nanos(u64::try_from(nanos).ok()?);

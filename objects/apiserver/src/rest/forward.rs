@@ -1,7 +1,8 @@
 //! Code shared by all forwarded requests: to extension servers, kubelets and pods.
 //!
-//! Invariants: the receiver never sees the client's credential; nothing is read faster than the
-//! other side takes it; an answer that breaks off there breaks off here.
+//! Invariants: the backend never sees the client's credential. Data is never read faster than the
+//! other side accepts it. If the backend aborts its response, the response to the client is aborted
+//! too.
 
 use std::io;
 use std::time::Duration;
@@ -24,7 +25,7 @@ use super::request_info::RequestInfo;
 use crate::access::front_proxy::RequestHeaders;
 use crate::access::headers::text;
 
-/// Headers about one connection, which end with it. *Source*: RFC 9110, 7.6.1.
+/// The hop-by-hop headers, which are not forwarded. *Source*: RFC 9110, 7.6.1.
 const OF_CONNECTION: [&str; 9] = [
     "connection",
     "keep-alive",
@@ -38,10 +39,10 @@ const OF_CONNECTION: [&str; 9] = [
 ];
 const TUNNEL_BUFFER_BYTES: usize = 16 * 1024;
 
-/// A body on its way.
+/// A body that is streamed in chunks.
 pub(crate) type ByteChunks = BoxStream<'static, io::Result<Bytes>>;
 
-/// The client's headers as they are passed on, and some more.
+/// Returns the client's headers to forward to the backend, with `more` added.
 pub(crate) fn headers(
     door: &ApiState,
     ask: &RequestInfo,
@@ -50,13 +51,13 @@ pub(crate) fn headers(
     let (standard, configured) = (RequestHeaders::standard(), door.authenticator.request_headers());
     let mut headers = end_to_end(&ask.headers, &|name| {
         matches!(name.as_str(), "authorization" | "expect" | "host")
-            // Any other length is taken from the body.
+            // A nonzero `Content-Length` is recomputed from the body.
             || (name == "content-length" && ask.headers[name] != "0")
             || name.as_str().starts_with("impersonate-")
             || standard.contains(name)
             || configured.is_some_and(|configured| configured.contains(name))
     });
-    // HTTP/2 may send each cookie by itself; HTTP/1.1 may not.
+    // HTTP/2 may send each cookie in a separate header, but HTTP/1.1 requires a single header.
     let cookies: Vec<&[u8]> = headers.get_all(COOKIE).iter().map(HeaderValue::as_bytes).collect();
     if cookies.len() > 1 {
         let cookies = HeaderValue::try_from(cookies.join(&b"; "[..]))?;
@@ -76,7 +77,7 @@ pub(crate) fn headers(
     Ok(headers)
 }
 
-/// The headers that are neither about the connection nor `is_dropped`.
+/// Returns the headers that are neither hop-by-hop nor matched by `is_dropped`.
 fn end_to_end(headers: &HeaderMap, is_dropped: &dyn Fn(&HeaderName) -> bool) -> HeaderMap {
     let kept = headers.iter().filter(|(name, _)| !is_dropped(name));
     let mut kept: HeaderMap = kept.map(|(name, value)| (name.clone(), value.clone())).collect();
@@ -92,9 +93,10 @@ fn end_to_end(headers: &HeaderMap, is_dropped: &dyn Fn(&HeaderName) -> bool) -> 
 #[error("invalid upgrade response: status code {}", .0.as_u16())]
 pub(crate) struct InvalidUpgrade(StatusCode);
 
-/// The answer for the client: a stream, or an upgraded connection.
+/// Converts a backend's response into the response for the client: a stream, or an upgraded
+/// connection.
 ///
-/// *Errors*: only one side wants another protocol.
+/// *Errors*: only one side wants to upgrade the protocol.
 pub(crate) fn answer(
     ask: &RequestInfo,
     mut response: Response<Incoming>,
@@ -116,24 +118,25 @@ pub(crate) fn answer(
     Ok(answer)
 }
 
-/// The bytes of a body as they arrive.
+/// Streams the bytes of a body as they arrive.
 pub(crate) fn chunks(body: Incoming) -> ByteChunks {
     body.into_data_stream().map(|chunk| chunk.map_err(io::Error::other)).boxed()
 }
 
-/// Copies bytes both ways until one side has ended, and the other has had time to.
+/// Copies bytes in both directions until one side has closed and the other has had time to finish.
 async fn tunnel(client: OnUpgrade, server: OnUpgrade) {
     let Ok((client, server)) = tokio::try_join!(client, server) else { return };
     let (mut from_client, mut to_client) = tokio::io::split(TokioIo::new(client));
     let (mut from_server, mut to_server) = tokio::io::split(TokioIo::new(server));
     let down = async {
         copy(&mut from_server, &mut to_client).await;
-        // A socket that is closed while the client still sends is reset, and loses its last bytes.
+        // A socket that is closed while the client is still sending is reset, and loses its last
+        // bytes.
         close(&mut to_client, REQUEST_TIMEOUT).await;
     };
     let up = async {
         copy(&mut from_client, &mut to_server).await;
-        // A server that has gone may have left bytes that the client is still reading.
+        // After the backend has closed, the client may still be reading its remaining bytes.
         copy(&mut from_client, &mut tokio::io::sink()).await;
         close(&mut to_server, UNREAD_TIMEOUT).await;
     };
@@ -145,7 +148,8 @@ async fn tunnel(client: OnUpgrade, server: OnUpgrade) {
 
 type TunnelExit = dyn AsyncWrite + Send + Unpin;
 
-/// Returns when either side has ended. Unlike tokio's, it delivers what it read before an error.
+/// Copies bytes until either side closes. Unlike tokio's `copy`, it delivers the bytes that it read
+/// before an error.
 async fn copy(from: &mut (dyn AsyncRead + Send + Unpin), to: &mut TunnelExit) {
     let mut buffer = vec![0; TUNNEL_BUFFER_BYTES];
     while let Ok(count @ 1..) = from.read(&mut buffer).await {

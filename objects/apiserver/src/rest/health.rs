@@ -1,4 +1,4 @@
-//! `/healthz`, `/livez`, `/readyz`: what works, check by check.
+//! Serves `/healthz`, `/livez` and `/readyz`, which report the result of each health check.
 
 use std::sync::Arc;
 
@@ -9,21 +9,21 @@ use tokio::sync::watch;
 use super::answer::{self, Answer};
 use super::query::Query;
 
-/// One thing that can be in order or not.
+/// A single health check, which passes or fails.
 pub trait HealthCheck: Send + Sync {
-    /// Its name in paths: `etcd`.
+    /// Returns the name of the check as used in paths, such as `etcd`.
     fn name(&self) -> &'static str;
-    /// What is wrong, if something is.
+    /// Returns the reason for the failure, or `None` if the check passes.
     fn fault(&self) -> Option<String>;
-    /// Whether a process that fails it should be ended.
+    /// Returns whether this is a liveness check: a process that fails it should be stopped.
     fn is_vital(&self) -> bool;
-    /// Series that it adds to `/metrics`, in Prometheus' text format.
+    /// Returns the series that the check adds to `/metrics`, in Prometheus' text format.
     fn metrics(&self) -> String {
         String::new()
     }
 }
 
-/// A step of the start, or something that is asked now and then: in order once it is done.
+/// A health check for a startup step or a periodic probe. It passes once it is marked as done.
 #[derive(Debug)]
 pub struct StartupStep {
     name: &'static str,
@@ -32,30 +32,31 @@ pub struct StartupStep {
 }
 
 impl StartupStep {
-    /// A step that is not done yet, and why.
+    /// Creates a readiness check that fails with the given reason until it is marked as done.
     pub fn new(name: &'static str, why: &str) -> Arc<Self> {
         Arc::new(StartupStep { name, vital: false, open: watch::Sender::new(Some(why.to_owned())) })
     }
 
-    /// The same for something without which the process is of no use.
+    /// Creates a check that also affects liveness, for a step without which the process cannot
+    /// work.
     pub fn vital(name: &'static str, why: &str) -> Arc<Self> {
         let open = watch::Sender::new(Some(why.to_owned()));
         Arc::new(StartupStep { name, vital: true, open })
     }
 
-    /// Done.
+    /// Marks the step as done, so that the check passes.
     pub fn done(&self) {
         self.open.send_replace(None);
     }
 
-    /// Not done, and why.
+    /// Marks the step as not done, so that the check fails with the given reason.
     pub fn undone(&self, why: &str) {
         self.open.send_replace(Some(why.to_owned()));
     }
 
-    /// Waits until it is done.
+    /// Waits until the step is done.
     pub async fn wait_done(&self) {
-        // The sender is here, so that the channel cannot end.
+        // `self` owns the sender, so the channel cannot close.
         drop(self.open.subscribe().wait_for(Option::is_none).await);
     }
 }
@@ -74,7 +75,7 @@ impl HealthCheck for StartupStep {
     }
 }
 
-/// Answers as long as requests are answered at all.
+/// A health check that always passes, as long as the server handles requests.
 #[derive(Debug)]
 pub struct Ping;
 
@@ -92,7 +93,7 @@ impl HealthCheck for Ping {
     }
 }
 
-/// All checks.
+/// The set of all health checks of the server.
 #[derive(Clone, Default)]
 pub struct Health(Vec<Arc<dyn HealthCheck>>);
 
@@ -103,7 +104,7 @@ impl std::fmt::Debug for Health {
 }
 
 impl Health {
-    /// These checks, in the order in which they are shown.
+    /// Creates a set of health checks, which are reported in the given order.
     pub fn new(checks: Vec<Arc<dyn HealthCheck>>) -> Self {
         Health(checks)
     }
@@ -118,19 +119,19 @@ impl Health {
         self.0.iter().map(|check| check.metrics()).collect()
     }
 
-    /// What is wrong with one check, if there is such a check and something is.
+    /// Returns the failure reason of the named check, or `None` if it passes or does not exist.
     pub(crate) fn fault(&self, name: &str) -> Option<String> {
         self.0.iter().find(|check| check.name() == name)?.fault()
     }
 
-    /// What keeps the server from being ready.
+    /// Returns the failures that keep the server from being ready.
     pub fn faults(&self) -> Vec<String> {
         let fault =
             |check: &Arc<dyn HealthCheck>| Some(format!("{}: {}", check.name(), check.fault()?));
         self.0.iter().filter_map(fault).collect()
     }
 
-    /// `/livez` asks the vital checks alone.
+    /// Handles a request to a health endpoint. `/livez` runs only the liveness checks.
     pub(crate) fn answer(&self, page: &str, one: Option<&str>, query: &Query) -> Answer {
         let vital = page == "livez";
         let checks: Vec<_> = self.0.iter().filter(|check| !vital || check.is_vital()).collect();
@@ -158,7 +159,8 @@ impl Health {
 
 fn single(check: &dyn HealthCheck) -> Answer {
     match check.fault() {
-        // Compat: without the header that other plain texts have.
+        // Compat: this response lacks the `X-Content-Type-Options` header of other plain-text
+        // responses.
         None => answer::typed(StatusCode::OK, "text/plain; charset=utf-8", Bytes::from("ok")),
         Some(fault) => answer::text(
             StatusCode::INTERNAL_SERVER_ERROR,
@@ -167,7 +169,8 @@ fn single(check: &dyn HealthCheck) -> Answer {
     }
 }
 
-/// Compat: failing checks are listed without their reasons, which the log has.
+/// Builds the report of several checks. Compat: failing checks are listed without their reasons,
+/// which are in the log.
 fn report(page: &str, checks: &[&Arc<dyn HealthCheck>], query: &Query) -> Answer {
     let excluded: Vec<&str> = query.all("exclude").collect();
     let mut text = String::new();

@@ -1,4 +1,5 @@
-//! Whether a request may run now: by priority and fairness, or by two plain limits.
+//! Limits concurrent requests, either with API Priority and Fairness or with fixed limits for reads
+//! and writes.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -12,23 +13,23 @@ use crate::access::action::ActionObject;
 use crate::fairness::{Fairness, RequestClass, Ticket};
 use crate::registry::Registry;
 
-/// A list takes one seat for each so many bytes of its answer. Compat: kube-apiserver's number.
+/// The number of response bytes for which a list takes one seat. Compat: kube-apiserver's value.
 const BYTES_PER_SEAT: usize = 100_000;
 const SCHEMA_UID: HeaderName = HeaderName::from_static("x-kubernetes-pf-flowschema-uid");
 const LEVEL_UID: HeaderName = HeaderName::from_static("x-kubernetes-pf-prioritylevel-uid");
 
-/// The seats of requests under way.
+/// The limiter that gives concurrency seats to in-flight requests.
 #[derive(Debug)]
 pub(crate) enum InflightLimits {
     Fair(Fairness),
-    /// Requests are never queued, and watches are not counted.
+    /// Fixed limits for reads and writes. Requests are never queued, and watches are not counted.
     Plain {
         reads: Semaphore,
         writes: Semaphore,
     },
 }
 
-/// What a request holds while it runs.
+/// The concurrency permit that a request holds while it runs.
 #[derive(Default)]
 pub(super) struct InflightPermit<'a> {
     _ticket: Option<Ticket<'a>>,
@@ -36,7 +37,7 @@ pub(super) struct InflightPermit<'a> {
 }
 
 impl InflightLimits {
-    /// So many requests at a time.
+    /// Creates fixed limits on the number of concurrent reads and writes.
     pub(crate) fn plain(reads_max: usize, writes_max: usize) -> Self {
         let seats = |count: usize| Semaphore::new(count.min(Semaphore::MAX_PERMITS));
         InflightLimits::Plain { reads: seats(reads_max), writes: seats(writes_max) }
@@ -49,12 +50,13 @@ impl InflightLimits {
         }
     }
 
-    /// The class of a request. Connections into pods and nodes have none, and take no seat.
+    /// Returns the flow schema and priority level of a request. Streaming connections to pods and
+    /// nodes are not classified, and take no seat.
     pub(super) fn classify(&self, ask: &RequestInfo) -> Option<Arc<RequestClass>> {
         self.fairness().filter(|_| !ask.is_connection())?.classify(&ask.attributes.action())
     }
 
-    /// Takes a seat; `None` if no seat becomes free in time.
+    /// Acquires a seat for a request. Returns `None` if no seat becomes free in time.
     pub(super) async fn take<'a>(
         &'a self,
         class: Option<&'a RequestClass>,
@@ -77,14 +79,14 @@ impl InflightLimits {
     }
 }
 
-/// Adds headers that name the schema and the level that the request was assigned to.
+/// Adds the response headers that identify the request's flow schema and priority level.
 pub(super) fn name_class(class: &RequestClass, headers: &mut HeaderMap) {
     let [schema, level] = class.uids.clone();
     headers.insert(SCHEMA_UID, schema);
     headers.insert(LEVEL_UID, level);
 }
 
-/// About how large the answer to a list is; none for other requests.
+/// Estimates the response size of a list request. Returns `None` for other requests.
 fn list_bytes(registry: &Registry, ask: &RequestInfo) -> Option<usize> {
     let facts =
         ask.attributes.facts.as_ref().filter(|_| ask.attributes.verb == Some(Verb::List))?;

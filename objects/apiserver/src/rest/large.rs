@@ -1,14 +1,16 @@
 //! Runs large requests without blocking the threads that serve connections.
 //!
 //! Decoding, validation and field tracking take time and memory in proportion to the size of an
-//! object, and they do not yield. A small request runs in place. A large one first waits for a
+//! object, and they do not yield. A small request runs in place. A large request first waits for a
 //! share of a memory budget, and hands its thread's other tasks to a new thread whenever it
-//! computes. If it then waits for long, as for a webhook, it moves its share to a second budget, so
-//! that other requests can start, such as those that the webhook makes. It never waits for the
-//! second budget: the requests in there may be waiting for the first.
+//! computes. If it then waits for a long time, such as for a webhook, it moves its share to a
+//! second budget, so that other requests can start, including those that the webhook sends. It
+//! never waits for the second budget, because the requests that hold it may be waiting for the
+//! first.
 //!
 //! Invariants: one user never holds a whole budget; a request that waits for the store or for a
-//! webhook holds no thread; permits are taken in one order, the user's before the server's.
+//! webhook holds no thread; permits are always taken in the same order, the user's before the
+//! server's.
 
 use std::collections::HashMap;
 use std::pin::pin;
@@ -24,13 +26,14 @@ use tokio::time::{Instant, timeout};
 
 use super::limits::BODY_BYTES_MAX;
 
-/// A request is large from this size on, in bytes. Smaller ones compute for a few milliseconds.
+/// The size in bytes from which a request counts as large. Smaller requests compute for only a few
+/// milliseconds.
 const LARGE_FROM_BYTES: usize = 32 * 1024;
 
-/// A request is slow once it has waited for this long in total. The store responds much sooner.
+/// The total waiting time after which a request counts as slow. The store responds much sooner.
 const SLOW_AFTER: Duration = Duration::from_millis(250);
 
-/// The most threads that compute for large requests.
+/// The maximum number of threads that compute for large requests.
 const THREADS_MAX: usize = 8;
 
 /// The budgets of large requests: one for the server, and one for each user who has such a request.
@@ -41,11 +44,11 @@ pub(crate) struct LargeRequests {
 }
 
 struct Budget {
-    /// The sizes of the requests in progress.
+    /// The byte budget of the requests in progress.
     bytes: Semaphore,
-    /// The sizes of the slow requests that have left `bytes`.
+    /// The byte budget of slow requests, which have released their share of `bytes`.
     slow_bytes: Semaphore,
-    /// The requests that are computing.
+    /// The permits for requests that are computing, one per thread.
     threads: Semaphore,
 }
 
@@ -82,13 +85,13 @@ impl LargeRequests {
                 return output;
             }
             drop(thread);
-            // The work has registered this task's waker.
+            // Polling `work` has already registered this task's waker.
             if slow_memory.is_some() {
                 yield_until_woken().await;
                 continue;
             }
             let began = Instant::now();
-            // Only the timer's wake-up is needed.
+            // The result is ignored, because the timeout only serves to wake this task.
             drop(timeout(SLOW_AFTER, yield_until_woken()).await);
             waited += began.elapsed();
             if waited >= SLOW_AFTER {
@@ -131,7 +134,7 @@ async fn acquire(semaphore: &Semaphore, count: usize) -> SemaphorePermit<'_> {
 fn compute<T>(step: impl FnOnce() -> T) -> T {
     match Handle::current().runtime_flavor() {
         RuntimeFlavor::MultiThread => tokio::task::block_in_place(step),
-        // Only tests serve on a single thread.
+        // The single-threaded runtime is used only in tests.
         _ => step(),
     }
 }
@@ -183,7 +186,7 @@ mod tests {
         let (release_ann, ann) = start_computing(&large, "ann");
         assert!(!runs_at_once(&large, "ann", LARGE_FROM_BYTES));
         assert!(runs_at_once(&large, "ann", LARGE_FROM_BYTES - 1));
-        // The only worker thread has run Ann's request, and still starts Joe's.
+        // The only worker thread is blocked by Ann's request, but Joe's request still starts.
         let (release_joe, joe) = start_computing(&large, "joe");
         assert!(!runs_at_once(&large, "eve", LARGE_FROM_BYTES));
         drop((release_ann, release_joe));
@@ -205,7 +208,7 @@ mod tests {
         waiting.await.unwrap();
     }
 
-    /// Lets the paused clock run until every waiting request has become slow.
+    /// Advances the paused clock until every waiting request counts as slow.
     async fn pass_slow_time() {
         timeout(2 * SLOW_AFTER, std::future::pending::<()>()).await.unwrap_err();
     }

@@ -1,27 +1,27 @@
-//! How much is taken at once.
+//! Size limits and timeouts for requests and connections.
 
 use std::time::Duration;
 
-/// The largest request body, in bytes. Compat: kube-apiserver's.
+/// The maximum size of a request body, in bytes. Compat: the same as in kube-apiserver.
 pub(crate) const BODY_BYTES_MAX: usize = 3 * 1024 * 1024;
 /// The timeout of requests other than watches.
 pub(crate) const REQUEST_TIMEOUT: Duration = Duration::from_secs(60);
-/// How long a write that has reached the store goes on after its client has gone.
+/// How long a write that has reached the store continues after its client has disconnected.
 pub(crate) const FINISH_TIMEOUT: Duration = Duration::from_secs(10);
-/// How long a handshake may take.
+/// The timeout of a TLS handshake.
 pub(crate) const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(10);
-/// How long a connection may be without a request.
+/// How long a connection may stay open without a request.
 ///
-/// *Source*: kube-apiserver keeps idle ones 90 s, as long as Go's clients do.
+/// *Source*: kube-apiserver keeps idle connections for 90 s, as Go's clients do.
 pub(crate) const IDLE_TIMEOUT: Duration = Duration::from_secs(90);
-/// Requests that a connection may have open, watches included.
+/// The maximum number of open requests per connection, including watches.
 pub(crate) const STREAMS_PER_CONNECTION_MAX: u32 = 1_000;
-/// The size of a request's head, in bytes.
+/// The maximum size of a request's headers, in bytes.
 pub(crate) const HEAD_BYTES_MAX: u32 = 1024 * 1024;
-/// What is read ahead of one stream and of one connection, in bytes.
+/// The HTTP/2 flow control windows of a stream and of a connection, in bytes.
 pub(crate) const STREAM_WINDOW_BYTES: u32 = 256 * 1024;
 pub(crate) const CONNECTION_WINDOW_BYTES: u32 = 4 * 1024 * 1024;
 
-/// What is read, in bytes, and for how long, of a request that was answered before its end.
+/// The limits, in bytes and time, for draining a request body after an early response.
 pub(crate) const UNREAD_BYTES_MAX: usize = 2 * BODY_BYTES_MAX;
 pub(crate) const UNREAD_TIMEOUT: Duration = Duration::from_secs(1);

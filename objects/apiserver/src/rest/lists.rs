@@ -1,4 +1,5 @@
-//! Lists: the cached bytes of every object in a row, unless another shape was asked for.
+//! Builds list responses. They concatenate the cached bytes of the objects, unless the client
+//! requested another format.
 
 use bytes::Bytes;
 use http::StatusCode;
@@ -14,7 +15,7 @@ use super::yaml;
 use crate::cache::ListPage;
 use crate::status::Status;
 
-/// Returns how many bytes [`answer`] has to decode: none if it sends the cached JSON as it is.
+/// Returns how many bytes [`answer`] has to decode: zero if it sends the cached JSON unchanged.
 pub(super) fn decoded_bytes(
     asked: &ResourceRequest<'_>,
     listed: &ListPage,
@@ -26,7 +27,7 @@ pub(super) fn decoded_bytes(
     listed.items.iter().map(|item| item.body().len()).sum()
 }
 
-/// Returns the response to a list.
+/// Builds the response to a list request.
 pub(crate) fn answer(
     asked: &ResourceRequest<'_>,
     listed: &ListPage,
@@ -38,7 +39,7 @@ pub(crate) fn answer(
         return Ok(cached());
     }
     match convert(asked, listed, form) {
-        // An item cannot be decoded here: let the client see it.
+        // An item cannot be decoded, so return the cached bytes for the client to see.
         Err(_) if form.shape == ResponseShape::Object && resource.is_stored_version() => {
             Ok(cached())
         }
@@ -46,7 +47,7 @@ pub(crate) fn answer(
     }
 }
 
-/// Decodes, shapes and encodes one item after the other, because a decoded object may take a
+/// Decodes, converts and encodes the items one at a time, because a decoded object may take a
 /// hundred times the memory of its JSON.
 fn convert(
     asked: &ResourceRequest<'_>,
@@ -88,7 +89,7 @@ fn convert(
     Ok(answer)
 }
 
-/// Prints a list with `items`, of which there is at least one, as its member `key`.
+/// Serializes a list as YAML, with the non-empty `items` as its field `key`.
 fn print_yaml(
     list: &Value,
     key: &str,
@@ -108,7 +109,7 @@ fn print_yaml(
     Ok(out.into())
 }
 
-/// Like [`print_yaml`], in JSON.
+/// Serializes a list like [`print_yaml`], but as JSON.
 fn print_json(
     list: &Value,
     key: &str,
@@ -117,7 +118,7 @@ fn print_json(
 ) -> Result<Bytes, Status> {
     let [colon, top, in_list, in_items] =
         if is_pretty { [": ", "\n", "\n  ", "\n    "] } else { [":", "", "", ""] };
-    // A string in JSON holds no line break, so each one can be indented.
+    // JSON strings contain no raw line breaks, so every line break can safely be indented.
     let print = |value: &Value, line_start: &str| match is_pretty {
         true => format!("{value:#}").replace('\n', line_start),
         false => value.to_string(),
@@ -138,7 +139,7 @@ fn print_json(
     Ok(out.into())
 }
 
-/// The answer of a list, from the messages that the cache keeps.
+/// Builds a protobuf list response from the encoded messages that the cache keeps.
 pub(super) async fn in_protobuf(
     asked: &ResourceRequest<'_>,
     encoder: &CachedEncoder,

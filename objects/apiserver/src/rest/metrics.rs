@@ -1,7 +1,7 @@
-//! Metrics of requests: counts, durations, and the number in flight.
+//! Request metrics: counts, durations, and the number of requests in flight.
 //!
-//! Invariants: names and labels are kube-apiserver's; the number of series is bounded by what is
-//! served (resources, verbs, codes), never by what clients invent.
+//! Invariants: names and labels match kube-apiserver's. The number of series is bounded by the
+//! served resources, verbs and status codes, never by client input.
 
 use std::time::{Duration, Instant};
 
@@ -26,7 +26,7 @@ const REQUEST_LABELS: [&str; 9] = [
     "dry_run",
 ];
 
-/// What a request was about, as labels. Empty texts are allowed.
+/// The metric labels that describe a request. Labels may be empty.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct Labels {
     pub(crate) verb: &'static str,
@@ -38,7 +38,8 @@ pub(crate) struct Labels {
 }
 
 impl Labels {
-    /// The labels of a request. Unknown resources get none, so that clients cannot create series.
+    /// Returns the labels of a request. Unknown resources get empty labels, so that clients cannot
+    /// create series.
     pub(crate) fn of(asked: &Attributes) -> Self {
         let Path::Resource(path) = &asked.path else {
             return Labels { verb: "GET", ..Labels::default() };
@@ -75,7 +76,7 @@ fn verb(verb: Verb) -> &'static str {
     }
 }
 
-/// The counters.
+/// The request metrics of the API server.
 #[derive(Debug)]
 pub(crate) struct ApiMetrics {
     began: Instant,
@@ -123,7 +124,8 @@ impl ApiMetrics {
         }
     }
 
-    /// Notes a request that was answered. The time of a watch is that until its head.
+    /// Records a completed request. For a watch, the duration is the time until the response
+    /// headers.
     pub(crate) fn answered(&self, labels: Labels, code: StatusCode, took: Duration) {
         let Labels { verb, group, version, resource, subresource, scope } = labels;
         let values = [
@@ -141,12 +143,12 @@ impl ApiMetrics {
         self.durations.series([verb]).observe(took.as_secs_f64());
     }
 
-    /// Notes a watch until what is returned is dropped.
+    /// Counts an open watch until the returned guard is dropped.
     pub(crate) fn watch_begins(&self) -> GaugeGuard {
         GaugeGuard::new(&self.watching)
     }
 
-    /// The same for a connection into a pod, a service or a node.
+    /// Counts an open connection to a pod, service or node until the returned guard is dropped.
     pub(crate) fn connection_begins(&self) -> GaugeGuard {
         GaugeGuard::new(&self.connections)
     }
@@ -165,7 +167,7 @@ impl ApiMetrics {
     }
 }
 
-/// A gauge that is one higher as long as this lives.
+/// A guard that increments a gauge, and decrements it when dropped.
 pub(crate) struct GaugeGuard(IntGauge);
 
 impl GaugeGuard {

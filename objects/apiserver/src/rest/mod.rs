@@ -1,12 +1,12 @@
-//! The HTTP door.
+//! The HTTP layer of the API server.
 //!
-//! A request passes `connections` (TLS and HTTP), `door` (who asks, how many, how long), then
-//! `verbs` for resources or `pages` for the rest. `ask`, `query` and `negotiate` read its head,
-//! `body` its body; it leaves as an `answer`, shaped by `lists`, `watches` and `shapes`.
-//! `proxy` passes on what an extension server answers, by way of `forward`. `large` keeps large
-//! requests from blocking the others.
+//! A request passes through `connections` (TLS and HTTP) and `door` (authentication, concurrency
+//! limits and timeouts), then `verbs` for resources or `pages` for other paths. `request_info`,
+//! `query` and `negotiate` parse its head, and `body` its body. `answer` builds the response,
+//! formatted by `lists`, `watches` and `shapes`. `proxy` forwards requests to extension servers,
+//! using `forward`. `large` keeps large requests from blocking the others.
 //!
-//! Must not know: how the store works, what any single kind means.
+//! Must not know: how the store works, or what any single kind means.
 
 mod access_reviews;
 pub(crate) mod answer;

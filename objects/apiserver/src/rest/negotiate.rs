@@ -1,35 +1,35 @@
-//! In which form the client wants its answer.
+//! Content negotiation: chooses the response format from the `Accept` header.
 //!
-//! Invariants: a media-type parameter that we do not know never spoils a clause; a form that does
-//! not exist (a Table in protobuf) is skipped as long as another clause can be served.
+//! Invariants: an unknown media type parameter never invalidates a clause. A format that does not
+//! exist (a Table in protobuf) is skipped as long as another clause can be served.
 
-/// How bytes are written.
+/// The serialization format of a response.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Encoding {
-    /// One line, or indented by two.
+    /// JSON, either on one line or indented by two spaces.
     Json,
-    /// As kubectl prints it.
+    /// YAML, formatted as kubectl prints it.
     Yaml,
-    /// For built-in kinds, and for the metadata of any.
+    /// Protobuf, available for built-in kinds and for the metadata of any kind.
     Protobuf,
 }
 
-/// What the objects are made into.
+/// The representation into which the objects of a response are converted.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum ResponseShape {
-    /// As they are.
+    /// The full, unconverted objects.
     Object,
-    /// Rows of a table; the version of `meta.k8s.io` that was asked for.
+    /// A `Table`, in the requested version of `meta.k8s.io`.
     Table(&'static str),
-    /// Metadata alone.
+    /// A `PartialObjectMetadata`: only the metadata of an object.
     Metadata(&'static str),
-    /// Metadata alone, of a list.
+    /// A `PartialObjectMetadataList`: only the metadata of each item in a list.
     MetadataList(&'static str),
     /// The aggregated discovery document.
     Discovery,
 }
 
-/// The form of one answer.
+/// The negotiated format of a response.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct ResponseForm {
     pub(crate) encoding: Encoding,
@@ -42,11 +42,11 @@ impl ResponseForm {
         matches!(self.shape, ResponseShape::Metadata(_) | ResponseShape::MetadataList(_))
     }
 
-    /// Plain JSON, the form of last resort.
+    /// Plain JSON, the fallback format.
     pub(crate) const PLAIN: ResponseForm =
         ResponseForm { encoding: Encoding::Json, shape: ResponseShape::Object, pretty: false };
 
-    /// The value of `Content-Type`.
+    /// Returns the value of the `Content-Type` header.
     pub(crate) fn content_type(&self) -> &'static str {
         match self.encoding {
             Encoding::Json => "application/json",
@@ -56,29 +56,29 @@ impl ResponseForm {
     }
 }
 
-/// What is offered at a place.
+/// The kind of endpoint, which determines the response formats that are available.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Offer {
-    /// Objects and lists of them.
+    /// An endpoint that returns objects or lists of objects.
     Objects,
-    /// Streams of events.
+    /// An endpoint that streams watch events.
     Watch,
-    /// `/apis`.
+    /// The discovery endpoint `/apis`.
     Discovery,
-    /// `/api`, which differs in how it refuses.
+    /// The discovery endpoint `/api`, whose 406 error differs from that of `/apis`.
     CoreDiscovery,
-    /// Documents that have one shape.
+    /// An endpoint whose document has only one representation.
     Documents,
-    /// Documents in JSON alone.
+    /// An endpoint whose document is available only as JSON.
     Json,
 }
 
-/// Why nothing can be served.
+/// The reason why no acceptable response format exists.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum NegotiationError {
-    /// No media type that is known.
+    /// None of the accepted media types is known.
     UnknownType,
-    /// A known one, but not in this shape or place.
+    /// A media type is known, but not available in this representation or at this endpoint.
     UnknownShape,
 }
 
@@ -86,7 +86,7 @@ const JSON: &str = "application/json";
 const YAML: &str = "application/yaml";
 const PROTOBUF: &str = "application/vnd.kubernetes.protobuf";
 
-/// Picks the form of an answer. `pretty` is what the query and the client's name suggest.
+/// Chooses the response format. `pretty` is the default derived from the query and the user agent.
 pub(crate) fn choose(
     accept: &str,
     offer: Offer,
@@ -95,7 +95,8 @@ pub(crate) fn choose(
     choose_among(accept, offer, pretty, true)
 }
 
-/// The same, where `has_messages` says whether whole objects have a form in protobuf.
+/// Chooses the response format like `choose`. `has_messages` is whether full objects have a
+/// protobuf encoding.
 pub(crate) fn choose_among(
     accept: &str,
     offer: Offer,
@@ -135,7 +136,8 @@ pub(crate) fn choose_among(
     Err(refusal)
 }
 
-/// Whether to indent: set by `pretty` in the query, or by an interactive user agent.
+/// Returns whether to indent the response, based on `pretty` in the query or on an interactive user
+/// agent.
 pub(crate) fn wants_pretty(query: Option<&str>, user_agent: &str) -> Option<bool> {
     match query {
         Some(value) => Some(value != "0" && !value.eq_ignore_ascii_case("false")),
@@ -172,7 +174,7 @@ impl<'a> Clause<'a> {
         self.parameters.iter().find(|(key, _)| *key == name).map(|(_, value)| *value)
     }
 
-    /// The shape asked for, when it is offered here.
+    /// Returns the requested representation, if this endpoint offers it.
     fn shape(&self, offer: Offer) -> Option<ResponseShape> {
         let part = |name| self.parameter(name).unwrap_or_default();
         let version = match part("v") {

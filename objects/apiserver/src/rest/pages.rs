@@ -16,10 +16,11 @@ use crate::access::issuer::Issuer;
 use crate::metrics;
 use crate::status::Status;
 
-/// The release whose API is served.
+/// The Kubernetes version whose API is served.
 pub const KUBERNETES_VERSION: &str = "v1.37.0";
 
-/// Answers a page. *Errors*: refusals; a page that does not exist is an answer.
+/// Handles a request for a non-resource path. *Errors*: the request is rejected. An unknown path is
+/// not an error, but a plain 404 response.
 pub(crate) async fn answer(
     door: &ApiState,
     ask: &RequestInfo,
@@ -81,7 +82,7 @@ fn only_get(ask: &RequestInfo) -> Result<(), Status> {
     if ask.method == Method::GET { Ok(()) } else { Err(Status::method_not_allowed()) }
 }
 
-/// A page by which others check tokens of service accounts.
+/// Serves an OIDC discovery document, which other parties use to verify service account tokens.
 fn of_issuer(
     ask: &RequestInfo,
     media: &'static str,
@@ -186,7 +187,7 @@ fn paths(door: &ApiState, ask: &RequestInfo, discovery: &Discovery) -> Result<An
     Ok(answer::document(StatusCode::OK, form, &json!({"paths": paths})))
 }
 
-/// The old document. client-go asks for it in protobuf.
+/// Serves the legacy OpenAPI v2 document, which client-go requests in protobuf.
 async fn open_api_v2(door: &ApiState, ask: &RequestInfo) -> Result<Answer, Status> {
     const PROTOBUF: &str = "application/com.github.proto-openapi.spec.v2.v1.0+protobuf";
     let in_protobuf = ask.header(ACCEPT).contains("proto-openapi.spec.v2");
@@ -207,7 +208,7 @@ async fn open_api_v2(door: &ApiState, ask: &RequestInfo) -> Result<Answer, Statu
 fn open_api(ask: &RequestInfo, served: &OfOneMoment, path: &[&str]) -> Result<Answer, Status> {
     if path.iter().all(|segment| segment.is_empty()) {
         let index = served.open_api_index();
-        // Compat: the index says that it is text.
+        // Compat: the index is JSON, but is served as `text/plain`.
         return Ok(answer::typed(StatusCode::OK, "text/plain; charset=utf-8", index));
     }
     let Some(document) = served.open_api().document(&path.join("/")) else {

@@ -1,4 +1,4 @@
-//! Answers in protobuf: objects, lists and watch events, put together from encoded messages.
+//! Builds protobuf responses for objects, lists and watch events from encoded messages.
 //!
 //! ```text
 //! object  "k8s\0"  1: {1: apiVersion, 2: kind}  2: message  3: ""  4: ""
@@ -24,13 +24,13 @@ use crate::registry::ServedResource;
 use crate::status::Status;
 use crate::tables::Headers;
 
-/// The bytes before each event of a stream.
+/// The size of the length prefix before each event in a watch stream.
 pub(super) const LENGTH_BYTES: usize = 4;
 const METADATA: &str = "PartialObjectMetadata";
 const META_V1: &str = "meta.k8s.io/v1";
 const META_V1_BETA: &str = "meta.k8s.io/v1beta1";
 
-/// Any document of a built-in kind. *Errors*: it is of no such kind.
+/// Encodes a document of any built-in kind. *Errors*: the document's kind is not built in.
 pub(super) fn document(value: &Value) -> Result<Bytes, Status> {
     let api_version = value["apiVersion"].as_str().unwrap_or_default();
     let kind = value["kind"].as_str().unwrap_or_default();
@@ -43,7 +43,7 @@ pub(super) fn document(value: &Value) -> Result<Bytes, Status> {
     Ok(head.object(&message(type_of(api_version, kind)?, value)?))
 }
 
-/// Encodes a list of a built-in resource, one item after the other.
+/// Encodes a list of a built-in resource, one item at a time.
 pub(super) fn list(
     resource: &ServedResource,
     metadata: &Value,
@@ -54,7 +54,7 @@ pub(super) fn list(
     head.list(metadata, &messages.collect::<Result<Vec<_>, _>>()?)
 }
 
-/// An event of a watch around an encoded object.
+/// Wraps an encoded object in a length-prefixed watch event.
 pub(super) fn event(word: &str, object: &[u8]) -> Bytes {
     let length = field_bytes(word.len()) + field_bytes(field_bytes(object.len()));
     let mut out = Vec::with_capacity(LENGTH_BYTES + length);
@@ -74,7 +74,8 @@ pub(super) struct CachedEncoder {
 }
 
 impl CachedEncoder {
-    /// For a list or for single objects. None where the cached form is not what is asked for.
+    /// Creates an encoder for a list or for single objects. Returns `None` if the cached encoding
+    /// does not match the requested format.
     pub(super) fn new(
         asked: &ResourceRequest<'_>,
         form: ResponseForm,
@@ -110,7 +111,8 @@ impl CachedEncoder {
     ) -> Result<Bytes, Status> {
         let mut messages = Vec::with_capacity(items.len());
         for item in items {
-            // The first list of a large resource takes long: other requests go on meanwhile.
+            // Yield to other requests, because encoding a large resource for the first time is
+            // slow.
             tokio::task::coop::consume_budget().await;
             messages.push(self.message(item)?);
         }
@@ -139,7 +141,7 @@ impl CachedEncoder {
     }
 }
 
-/// What an envelope says of its message.
+/// The API version and kind that a protobuf envelope declares for its message.
 struct TypeHead {
     api_version: String,
     kind: String,
@@ -153,7 +155,7 @@ impl TypeHead {
     fn list(&self, metadata: &Value, items: &[impl AsRef<[u8]>]) -> Result<Bytes, Status> {
         let list_meta = Schema::builtin().named("meta/v1.ListMeta").expect("a built-in type");
         let metadata = message(list_meta, metadata)?;
-        // Compat: one old list has its two fields the other way round.
+        // Compat: the `meta.k8s.io/v1beta1` list has its two field numbers swapped.
         let (of_metadata, of_items) =
             if self.api_version == META_V1_BETA { (2, 1) } else { (1, 2) };
         let length: usize = items.iter().map(|item| field_bytes(item.as_ref().len())).sum();
@@ -181,7 +183,7 @@ impl TypeHead {
 
 fn type_of(api_version: &str, kind: &str) -> Result<TypeId, Status> {
     let api_version = match api_version {
-        // Compat: the discovery documents of the core group name no version.
+        // Compat: the discovery documents of the core group have no `apiVersion`.
         "" => "v1",
         META_V1_BETA => META_V1,
         other => other,
@@ -195,7 +197,7 @@ fn message(id: TypeId, value: &Value) -> Result<Bytes, Status> {
     encode_message(Schema::builtin(), id, value).map_err(Status::internal)
 }
 
-/// The size of a field with so many bytes and a number below 16.
+/// Returns the encoded size of a field with `length` bytes of content and a field number below 16.
 fn field_bytes(length: usize) -> usize {
     1 + encoded_len_varint(length as u64) + length
 }

@@ -1,8 +1,9 @@
-//! Passes a request on to an extension server, and its answer back: as a stream, or as an upgraded
-//! connection.
+//! Forwards a request to an extension API server and relays its response, as a stream or as an
+//! upgraded connection.
 //!
 //! Invariants: the extension server learns the user only from this server, and never sees the
-//! client's credential; an answer that breaks off there breaks off here.
+//! client's credential. If the extension server aborts its response, the response to the client is
+//! aborted too.
 
 use bytes::Bytes;
 use futures::{StreamExt as _, stream};
@@ -21,7 +22,8 @@ use crate::calls::CallBody;
 
 const UNAVAILABLE: &str = "service unavailable";
 
-/// The response of the extension server, or an error response that gives the reason.
+/// Forwards a request and returns the extension server's response, or an error response with the
+/// reason for the failure.
 pub(super) async fn answer(
     door: &ApiState,
     ask: &RequestInfo,
@@ -56,7 +58,7 @@ async fn exchange(
     let sent = relay.send(&address, request).await;
     let response = sent.map_err(|error| format!("error trying to reach service: {error}"))?;
     let answer = forward::answer(ask, response).map_err(|error| error.to_string())?;
-    // A client would follow it with its credential.
+    // Block redirects, because the client would send its credential to the new location.
     let redirects = answer.status().is_redirection() && answer.headers().contains_key(LOCATION);
     if redirects && !door.aggregator.forwards_redirects {
         let why = "the backend attempted to redirect this request, which is not permitted";
@@ -91,7 +93,8 @@ fn request(
     Ok(request)
 }
 
-/// A watch, a log or an upgraded connection ends with this server; other answers must end in time.
+/// Limits the lifetime of a proxied response. A watch, log or upgraded connection ends when this
+/// server stops; other responses must finish within the request timeout.
 fn limited(door: &ApiState, ask: &RequestInfo, answer: Answer) -> Answer {
     answer::map_stream(answer, |chunks| {
         if ask.is_connection() || ask.upgrade.is_some() || ask.attributes.action().verb == "watch" {

@@ -1,4 +1,4 @@
-//! The query of a request: names and values, read as Kubernetes reads them.
+//! Parses a request's query string into names and values, as Kubernetes does.
 //!
 //! Must not know: what a parameter is for.
 
@@ -7,10 +7,10 @@ use url::form_urlencoded::Serializer;
 use crate::access::path::decode_bytes;
 use crate::status::Status;
 
-/// Compat: Go reads no parameter of a query that has more.
+/// The maximum number of query parameters. Compat: Go ignores the whole query if it has more.
 const PARAMETERS_MAX: usize = 10_000;
 
-/// The parameters in their order; a name may come more than once.
+/// The query parameters in their original order. A name may occur more than once.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct Query {
     pairs: Vec<(String, String)>,
@@ -29,8 +29,8 @@ enum QueryError {
 }
 
 impl Query {
-    /// Reads what follows the question mark. Compat: like Go's `url.ParseQuery`, it drops a
-    /// parameter that has a semicolon or an invalid escape.
+    /// Parses the query string after the question mark. Compat: like Go's `url.ParseQuery`, it
+    /// drops a parameter that has a semicolon or an invalid escape.
     pub(crate) fn parse(raw: Option<&str>) -> Self {
         let (parts, mut query) = (raw.unwrap_or_default().split('&'), Self::default());
         if parts.clone().count() > PARAMETERS_MAX {
@@ -51,27 +51,28 @@ impl Query {
             .map_or(Ok(()), |error| Err(Status::bad_request(format!("invalid query: {error}"))))
     }
 
-    /// Encodes the parameters that were read.
+    /// Encodes the parsed parameters as a query string.
     pub(crate) fn encode(&self) -> String {
         Serializer::new(String::new()).extend_pairs(&self.pairs).finish()
     }
 
-    /// Names and values, in their order.
+    /// Returns the names and values in their original order.
     pub(crate) fn pairs(&self) -> &[(String, String)] {
         &self.pairs
     }
 
-    /// The first value of a name.
+    /// Returns the first value of a parameter.
     pub(crate) fn first(&self, name: &str) -> Option<&str> {
         self.pairs.iter().find(|(key, _)| key == name).map(|(_, value)| value.as_str())
     }
 
-    /// Every value of a name.
+    /// Returns all values of a parameter.
     pub(crate) fn all<'a>(&'a self, name: &'a str) -> impl Iterator<Item = &'a str> {
         self.pairs.iter().filter(move |(key, _)| key == name).map(|(_, value)| value.as_str())
     }
 
-    /// Compat: everything but `0` and `false` is yes, also nothing at all after the equals sign.
+    /// Parses a boolean parameter. Compat: every value except `0` and `false` is true, including an
+    /// empty value.
     pub(crate) fn flag(&self, name: &str) -> Option<bool> {
         self.first(name).map(|value| value != "0" && !value.eq_ignore_ascii_case("false"))
     }

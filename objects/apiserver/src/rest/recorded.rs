@@ -8,7 +8,7 @@ use crate::access::path::Path;
 use crate::access::user::User;
 use crate::audit::{AnswerFacts, AuditLog, AuditSubject, AuditedObject, Record, RequestHead};
 
-/// Starts the record of a request. `user` is `None` if the credential was invalid.
+/// Starts the audit record of a request. `user` is `None` if the credential was invalid.
 pub(super) fn begin(
     log: &std::sync::Arc<AuditLog>,
     ask: &RequestInfo,
@@ -27,7 +27,7 @@ pub(super) fn begin(
         }),
     };
     let verb = ask.attributes.action().verb;
-    // The policy must see the path that is served: `/%6detrics` is `/metrics`.
+    // The audit policy must see the decoded path that is served: `/%6detrics` is `/metrics`.
     let path = match &ask.attributes.path {
         Path::Page(decoded) => decoded,
         Path::Resource(_) => ask.uri.path(),
@@ -37,7 +37,7 @@ pub(super) fn begin(
     log.begin(&head, &subject)
 }
 
-/// Records a response, and later its end if it is streamed.
+/// Records a response in the audit log. For a streamed response, its completion is recorded later.
 pub(super) async fn end(record: Option<Record>, answer: Answer) -> Answer {
     let Some(mut record) = record else { return answer };
     let code = answer.status().as_u16();

@@ -1,6 +1,6 @@
-//! A request once its head is read: everything but its body.
+//! The parsed head of a request: everything except its body.
 //!
-//! Must not know: what is answered.
+//! Must not know: what the response will be.
 
 use std::net::IpAddr;
 use std::sync::Arc;
@@ -19,13 +19,13 @@ use crate::audit::Annotations;
 use crate::registry::Catalogue;
 use crate::status::{Reason, Status};
 
-/// The media types of objects, as a refusal lists them.
+/// The media types available for objects, as listed in a 406 error.
 const OBJECT_TYPES: &str =
     "application/json, application/yaml, application/vnd.kubernetes.protobuf";
 const WATCH_TYPES: &str =
     "application/json;stream=watch, application/vnd.kubernetes.protobuf;stream=watch";
 
-/// The head of a request, read.
+/// The parsed method, URL, headers and authorization attributes of a request.
 #[derive(Debug)]
 pub(crate) struct RequestInfo {
     pub(crate) attributes: Attributes,
@@ -33,15 +33,15 @@ pub(crate) struct RequestInfo {
     pub(crate) query: Query,
     pub(crate) headers: HeaderMap,
     pub(crate) uri: Uri,
-    /// Where it comes from.
+    /// The client's IP address.
     pub(crate) peer: Option<IpAddr>,
-    /// What is added to its record in the audit log, if there is one.
+    /// The annotations for the request's audit record, if the request is audited.
     pub(crate) annotations: Option<Annotations>,
-    /// The connection after an answer of 101, if the client asks for another protocol.
+    /// The future connection after a 101 response, if the client requested a protocol upgrade.
     pub(crate) upgrade: Option<OnUpgrade>,
 }
 
-/// The other end of a connection, as requests carry it.
+/// The IP address of a connection's peer, stored in the request's extensions.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Peer(pub(crate) IpAddr);
 
@@ -78,37 +78,39 @@ impl RequestInfo {
         })
     }
 
-    /// Whether it is a watch, whose response streams until one side ends it.
+    /// Returns whether the request is a watch, whose response streams until one side ends it.
     pub(crate) fn is_watch(&self) -> bool {
         self.attributes.verb == Some(Verb::Watch)
     }
 
-    /// Whether it asks for a connection into an object, which may last for any time.
+    /// Returns whether the request opens a streaming connection to an object, which has no time
+    /// limit.
     pub(crate) fn is_connection(&self) -> bool {
         matches!(&self.attributes.path, Path::Resource(path) if verbs::connects(path).is_some())
     }
 
-    /// Whether it may change something.
+    /// Returns whether the request's method may modify data.
     pub(crate) fn writes(&self) -> bool {
         is_write(&self.method)
     }
 
-    /// A header's text.
+    /// Returns a header's first value, or an empty string.
     pub(crate) fn header(&self, name: http::HeaderName) -> &str {
         header(&self.headers, name)
     }
 
-    /// `Content-Type`, if there is one.
+    /// Returns the `Content-Type` header, if present.
     pub(crate) fn content_type(&self) -> Option<&str> {
         Some(self.header(CONTENT_TYPE)).filter(|text| !text.is_empty())
     }
 
-    /// The form of the response. *Errors*: 406, with kube-apiserver's message.
+    /// Negotiates the response format. *Errors*: 406, with kube-apiserver's message.
     pub(crate) fn form(&self, offer: Offer) -> Result<ResponseForm, Status> {
         self.choose(offer, true).map_err(|refusal| no_form(refusal, offer))
     }
 
-    /// Like `form`, but returns why negotiation failed. Only built-in kinds have `has_messages`.
+    /// Negotiates like `form`, but returns the reason for a failure. `has_messages` is true only
+    /// for built-in kinds, which have a protobuf encoding.
     pub(crate) fn choose(
         &self,
         offer: Offer,
@@ -117,7 +119,7 @@ impl RequestInfo {
         negotiate::choose_among(self.header(ACCEPT), offer, self.pretty(), has_messages)
     }
 
-    /// The form of a refusal: what was asked for where that is possible, else JSON.
+    /// Returns the format for an error response: the requested format if possible, otherwise JSON.
     pub(crate) fn refusal_form(&self) -> ResponseForm {
         refusal_form(&self.headers, self.query.first("pretty"))
     }
@@ -127,12 +129,12 @@ impl RequestInfo {
     }
 }
 
-/// Whether requests with this method may change something.
+/// Returns whether requests with this method may modify data.
 pub(super) fn is_write(method: &Method) -> bool {
     !matches!(*method, Method::GET | Method::HEAD | Method::OPTIONS)
 }
 
-/// The same before a request is read.
+/// Returns the format for an error response, for use before the request has been parsed.
 pub(crate) fn refusal_form(headers: &HeaderMap, pretty: Option<&str>) -> ResponseForm {
     let pretty = negotiate::wants_pretty(pretty, header(headers, USER_AGENT));
     let plain = ResponseForm { pretty: pretty.unwrap_or(false), ..ResponseForm::PLAIN };
@@ -146,7 +148,7 @@ pub(crate) fn header(headers: &HeaderMap, name: http::HeaderName) -> &str {
     crate::access::headers::first(headers, name.as_str()).unwrap_or("\u{fffd}")
 }
 
-/// 406, in the words of the real one.
+/// Builds the 406 error for a failed negotiation, with kube-apiserver's message.
 pub(crate) fn no_form(refusal: NegotiationError, offer: Offer) -> Status {
     let mut types = match offer {
         Offer::Json => "application/json".to_owned(),
@@ -154,7 +156,8 @@ pub(crate) fn no_form(refusal: NegotiationError, offer: Offer) -> Status {
         _ => OBJECT_TYPES.to_owned(),
     };
     match refusal {
-        // Compat: another part of the real one answers here.
+        // Compat: a different component of kube-apiserver returns this error, with a different
+        // message.
         NegotiationError::UnknownType if offer != Offer::Discovery => {
             let message = format!("406: Not Acceptable\n\nAvailable representations: {types}");
             let mut status = Status::plain(406, Reason::NotAcceptable, message);

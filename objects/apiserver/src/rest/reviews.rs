@@ -1,6 +1,6 @@
-//! Authentication and access reviews: objects that are answered at once and never stored.
+//! Authentication and access reviews: objects that are evaluated immediately and never stored.
 //!
-//! Invariant: the answer is what the door really enforces. Nothing is stored.
+//! Invariant: the result of a review is the decision that the server enforces for real requests.
 
 use schema::Value;
 use serde_json::json;
@@ -10,7 +10,7 @@ use crate::access::authz::Authorizers;
 use crate::access::user::User;
 use crate::status::Status;
 
-/// Whether a resource is a question.
+/// Returns whether a resource is an authentication or access review.
 pub(crate) fn is_review(group: &str, plural: &str) -> bool {
     matches!(
         (group, plural),
@@ -25,7 +25,7 @@ pub(crate) fn is_review(group: &str, plural: &str) -> bool {
     )
 }
 
-/// Answers a question: the same object with its status.
+/// Evaluates a review and returns the same object with its status filled in.
 pub(crate) fn answer(
     authorizers: &Authorizers,
     user: &User,

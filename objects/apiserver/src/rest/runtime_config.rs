@@ -1,7 +1,7 @@
-//! `--runtime-config`: which built-in APIs are switched off.
+//! `--runtime-config`: disables built-in APIs.
 //!
-//! Invariant: such an API is missing from discovery and its paths return 404; its stored objects
-//! stay. Compat: the most specific key decides, and custom resources are not affected.
+//! Invariant: a disabled API is missing from discovery and its paths return 404; its stored objects
+//! remain. Compat: the most specific key wins, and custom resources are not affected.
 
 use std::collections::BTreeMap;
 
@@ -9,7 +9,8 @@ use schema::types::Schema;
 
 use crate::registry::ServedResource;
 
-/// The switches by key: a wildcard, `group/version` or `group/version/resource`.
+/// The enabled or disabled state of APIs, keyed by a wildcard, `group/version` or
+/// `group/version/resource`.
 #[derive(Debug, Clone, Default)]
 pub struct RuntimeConfig(BTreeMap<String, bool>);
 
@@ -53,12 +54,12 @@ impl RuntimeConfig {
             let mut resources = Schema::builtin().resources().iter();
             resources.any(|it| keys(&it.group, &it.version, &it.plural).contains(key))
         };
-        // `api/alpha=false` holds without any such API.
+        // A disabled wildcard such as `api/alpha=false` is satisfied even if no API matches it.
         let wanted = self.0.iter().filter(|(key, is_on)| **is_on || !key.starts_with("api/"));
         wanted.map(|(key, _)| key).filter(move |key| !is_known(key)).map(String::as_str)
     }
 
-    /// Whether a resource is served.
+    /// Returns whether a resource is enabled.
     pub(crate) fn serves(&self, resource: &ServedResource) -> bool {
         if self.0.is_empty() || resource.custom.is_some() {
             return true;

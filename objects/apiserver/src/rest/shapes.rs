@@ -1,4 +1,4 @@
-//! Objects in the shape that was asked for: as they are, as a table, as metadata alone.
+//! Converts objects to the requested representation: unchanged, a table, or metadata only.
 
 use std::borrow::Cow;
 use std::sync::Arc;
@@ -16,21 +16,22 @@ use crate::registry::{CustomRules, Kinds};
 use crate::status::{Reason, Status};
 use crate::tables::{self, Columns, Headers, IncludeObject};
 
-/// Shapes objects of one resource.
+/// Converts the objects of one resource to the requested representation.
 #[derive(Debug, Clone)]
 pub(crate) struct Shaper {
     kinds: Kinds,
     facts: Arc<ResourceFacts>,
     list_kind: String,
-    /// What says how custom resources are shown.
+    /// The rules that define how a custom resource is displayed, if this is one.
     custom: Option<Arc<CustomRules>>,
-    /// See [`crate::registry::ResourceRule::internal_annotation`].
+    /// The annotation that is hidden from tables and metadata; see
+    /// [`crate::registry::ResourceRule::internal_annotation`].
     internal_annotation: Option<&'static str>,
     include: IncludeObject,
 }
 
 impl Shaper {
-    /// For a request. *Errors*: `includeObject` has an unknown value.
+    /// Creates the converter for a request. *Errors*: `includeObject` has an unknown value.
     pub(crate) fn new(asked: &ResourceRequest<'_>) -> Result<Self, Status> {
         let include = asked.ask.query.first("includeObject").unwrap_or_default();
         let include = IncludeObject::parse(include).map_err(Status::bad_request)?;
@@ -41,7 +42,7 @@ impl Shaper {
         Ok(Shaper { kinds, facts, list_kind, custom, internal_annotation, include })
     }
 
-    /// Returns the response with one object.
+    /// Builds the response for a single object.
     pub(crate) fn answer(
         &self,
         code: StatusCode,
@@ -56,7 +57,7 @@ impl Shaper {
         Ok(answer::document(code, form, &document))
     }
 
-    /// One object in its shape.
+    /// Converts a single object to the requested representation.
     pub(crate) fn single(
         &self,
         value: &Value,
@@ -82,7 +83,7 @@ impl Shaper {
         }
     }
 
-    /// A list in its shape.
+    /// Converts a list to the requested representation.
     pub(crate) fn list<'a>(
         &self,
         items: impl Iterator<Item = &'a Value>,
@@ -116,7 +117,8 @@ impl Shaper {
         }
     }
 
-    /// Whether a list of this form shows a part of each item, whatever the other items are.
+    /// Returns whether each item of a list can be converted to this format independently of the
+    /// other items.
     pub(crate) fn shapes_items_alone(&self, form: ResponseForm) -> bool {
         match (form.shape, self.printer(&self.facts.group, &self.facts.kind)) {
             (ResponseShape::Table(_), Columns::OfKind(printer)) => {
@@ -126,7 +128,7 @@ impl Shaper {
         }
     }
 
-    /// Returns what a list shows of one item, if [`Self::shapes_items_alone`].
+    /// Converts a single list item. Valid only if [`Self::shapes_items_alone`] is true.
     pub(crate) fn item(&self, mut item: Value, metadata: &Value, form: ResponseForm) -> Value {
         match form.shape {
             ResponseShape::Table(version) => {
@@ -136,7 +138,7 @@ impl Shaper {
             }
             ResponseShape::MetadataList(_) => tables::partial_object(&self.internal(&item)),
             _ => {
-                // Compat: only the items of custom resources name their kind.
+                // Compat: list items include `kind` and `apiVersion` only for custom resources.
                 if let (None, Some(members)) = (&self.custom, item.as_object_mut()) {
                     members.remove("kind");
                     members.remove("apiVersion");
@@ -146,7 +148,8 @@ impl Shaper {
         }
     }
 
-    /// An object without what its internal form has elsewhere.
+    /// Returns the object without the annotation that kube-apiserver's internal type holds as a
+    /// field.
     fn internal<'a>(&self, object: &'a Value) -> Cow<'a, Value> {
         let found = |name: &&str| object.pointer("/metadata/annotations").map(|it| it.get(*name));
         let Some(name) = self.internal_annotation.filter(|name| found(name).flatten().is_some())
@@ -165,7 +168,7 @@ impl Shaper {
         Cow::Owned(object)
     }
 
-    /// A table without rows, for a bookmark.
+    /// Builds a table without rows, for a bookmark event.
     pub(crate) fn bookmark_table(
         &self,
         metadata: &Value,
@@ -187,7 +190,8 @@ impl Shaper {
         }
     }
 
-    /// The printer of one object. Subresources answer objects of other kinds than their resource's.
+    /// Returns the table columns for one object. A subresource may return a different kind than its
+    /// resource.
     fn printer_of(&self, object: &Value) -> Columns<'_> {
         let (version, kind) = (object["apiVersion"].as_str(), object["kind"].as_str());
         let group = version.unwrap_or_default().split_once('/').map_or("", |(group, _)| group);
@@ -209,7 +213,8 @@ impl Shaper {
         versioned(tables::table(printer, items, metadata, self.include, headers, now), version)
     }
 
-    /// Compat: the words name the real one's own type.
+    /// Builds the 406 error for a representation that does not fit the object. Compat: the message
+    /// names kube-apiserver's internal Go type.
     fn wrong(&self, shape: &str, is: &str, suffix: &str) -> Status {
         let group = self.facts.group.split('.').next().filter(|group| !group.is_empty());
         let message = format!(
@@ -221,7 +226,7 @@ impl Shaper {
     }
 }
 
-/// The document, and the objects in its rows, in a version of `meta.k8s.io`.
+/// Sets the `meta.k8s.io` version on a document and on the objects in its rows.
 fn versioned(mut document: Value, version: &'static str) -> Value {
     document["apiVersion"] = version.into();
     let rows = document.get_mut("rows").and_then(Value::as_array_mut);

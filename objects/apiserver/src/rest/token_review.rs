@@ -1,7 +1,7 @@
-//! TokenReview: whose a token is, asked by a server that was shown it.
+//! TokenReview: lets another server find out which user a presented token belongs to.
 //!
-//! Invariant: the answer is what this server would make of the token itself, for the audiences that
-//! are asked about. Nothing is stored.
+//! Invariant: the result is the same as if this server authenticated the token itself, for the
+//! requested audiences. Nothing is stored.
 
 use schema::Value;
 use serde_json::json;
@@ -9,7 +9,7 @@ use serde_json::json;
 use super::door::ApiState;
 use crate::status::Status;
 
-/// Answers a review: the same object with its status.
+/// Evaluates a TokenReview and returns the same object with its status filled in.
 pub(crate) async fn answer(door: &ApiState, mut review: Value) -> Result<Value, Status> {
     let token = review["spec"]["token"].as_str().unwrap_or_default();
     if token.is_empty() {

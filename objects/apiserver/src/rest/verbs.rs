@@ -1,7 +1,7 @@
-//! Requests about resources: which verb of the registry they are, and what it is handed.
+//! Maps a resource request to a verb of the registry, and decodes the verb's input.
 //!
-//! Invariant: a path that names nothing is 404 whatever the method, a method that a resource does
-//! not have is 405; both before anything of the body is read. Must not know: what a verb does.
+//! Invariant: an unknown path returns 404 for any method, and an unsupported method returns 405,
+//! both before the body is read. Must not know: what a verb does.
 
 use std::sync::Arc;
 
@@ -30,7 +30,7 @@ use crate::registry::{
 };
 use crate::status::{Reason, Status};
 
-/// Answers a request about a resource.
+/// Handles a request for a resource.
 pub(crate) async fn answer<B>(
     door: &Arc<ApiState>,
     ask: &RequestInfo,
@@ -46,7 +46,8 @@ where
     };
     let verb = ask.attributes.verb.ok_or_else(Status::method_not_allowed)?;
     check_names(path)?;
-    // kube-apiserver goes on without the parameter, which may be `dryRun` or a deletion's selector.
+    // Reject a write with a malformed query. kube-apiserver continues without the bad parameter,
+    // which may be `dryRun` or a deletion's selector.
     if ask.writes() {
         ask.query.check_complete()?;
     }
@@ -64,7 +65,8 @@ where
     Ok(answer)
 }
 
-/// Compat: groups of custom resources alone are another server's, in whose words it is not there.
+/// Builds the 404 for an unknown resource. Compat: an unknown path in a custom group gets the plain
+/// 404 page, as from apiextensions-apiserver.
 fn no_such_resource(door: &ApiState, path: &ResourcePath) -> Result<Answer, Status> {
     let catalogue = door.registry.catalogue();
     let row = catalogue.resource(&path.group, &path.version, &path.resource);
@@ -78,15 +80,16 @@ fn no_such_resource(door: &ApiState, path: &ResourcePath) -> Result<Answer, Stat
     Ok(answer::no_such_page())
 }
 
-/// A resource that is served, and the path that names it.
+/// A served resource, and the request path that refers to it.
 struct ResourceRoute<'a> {
     facts: &'a ResourceFacts,
     path: &'a ResourcePath,
 }
 
-/// A refusal, by who refuses.
+/// The rejection of a request, by the layer that rejected it.
 enum VerbRefusal {
-    /// Compat: unknown media types do not reach the resource, which could warn.
+    /// A rejection before the request reaches the resource. Compat: an unknown media type is
+    /// rejected here, so the response has no deprecation warning.
     ByRouter(Status),
     ByResource(Status),
 }
@@ -116,7 +119,7 @@ where
     }
     let facts = named.facts;
     if verb == Verb::Create && reviews::is_review(&facts.group, &facts.plural) {
-        // A review has no Table: the client's next choice counts.
+        // A review has no Table representation, so use the client's next accepted format.
         let form = match form.shape {
             ResponseShape::Table(_) => form_for(door, ask, path, Offer::Documents)?,
             _ => form,
@@ -134,7 +137,7 @@ where
     Ok(asked.answer(verb, body, form).await?)
 }
 
-/// The form of the answer. Custom resources have none in protobuf.
+/// Negotiates the response format. Custom resources have no protobuf encoding.
 fn form_for(
     door: &ApiState,
     ask: &RequestInfo,
@@ -153,7 +156,8 @@ fn form_for(
         NegotiationError::UnknownType => {
             VerbRefusal::ByRouter(request_info::no_form(refusal, offer))
         }
-        // Compat: a watch is refused as a list would be, before streams are looked at.
+        // Compat: a watch is first negotiated like a list, and fails with the list's error, before
+        // streaming formats are considered.
         NegotiationError::UnknownShape => {
             let offer = choose(Offer::Objects).map_or(Offer::Objects, |_| offer);
             VerbRefusal::ByResource(request_info::no_form(refusal, offer))
@@ -161,7 +165,7 @@ fn form_for(
     })
 }
 
-/// The kind of patch that a body is, by its media type.
+/// Returns the patch type for the request's media type.
 fn patch_kind(ask: &RequestInfo) -> Option<PatchKind> {
     let media = body::media_type(ask.content_type());
     let kind = media.as_deref().and_then(PatchKind::of_media_type);
@@ -174,13 +178,13 @@ fn unknown_patch() -> Status {
     Status { details, ..Status::plain(415, Reason::UnsupportedMediaType, text) }
 }
 
-/// Subresources that reach into a node or a pod.
+/// Returns the subresource's name if it opens a connection to a node or pod.
 pub(crate) fn connects(path: &ResourcePath) -> Option<&str> {
     let first = path.subresource.as_deref()?.split('/').next()?;
     ["proxy", "exec", "attach", "portforward", "log"].into_iter().find(|name| *name == first)
 }
 
-/// *Errors*: 400 for a name or a namespace that cannot be a part of a path.
+/// Validates the name and namespace in a path. *Errors*: 400 if either is not a valid path segment.
 pub(crate) fn check_names(path: &ResourcePath) -> Result<(), Status> {
     if let Some((name, why)) = path.name.as_deref().and_then(|n| Some((n, why_no_segment(n)?))) {
         return Err(Status::bad_request(format!("Name parameter invalid: {name:?}: {why}")));
@@ -193,7 +197,7 @@ pub(crate) fn check_names(path: &ResourcePath) -> Result<(), Status> {
     Ok(())
 }
 
-/// A request about a resource, ready for its verb.
+/// A resource request with its context and target, ready to be passed to its verb.
 pub(crate) struct ResourceRequest<'a> {
     pub(crate) door: &'a Arc<ApiState>,
     pub(crate) ask: &'a RequestInfo,
@@ -231,7 +235,7 @@ pub(crate) fn context(door: &ApiState, ask: &RequestInfo) -> RequestContext {
 }
 
 impl ResourceRequest<'_> {
-    /// The row.
+    /// Returns the requested resource.
     pub(crate) fn resource(&self) -> &ServedResource {
         &self.target.resource
     }
@@ -244,16 +248,18 @@ impl ResourceRequest<'_> {
         let pairs = self.ask.query.pairs();
         let registry = &self.door.registry;
         let (context, target) = (&self.context, &self.target);
-        // The future of a write is large: without a box every caller above would copy it.
+        // The futures of writes are large, so they are boxed to keep every caller from copying
+        // them.
         match verb {
-            // These are answered elsewhere.
+            // Watch and patch requests have their own handlers.
             Verb::Watch | Verb::Patch => Err(Status::method_not_allowed()),
             Verb::List => self.list(form).await,
             Verb::Get => {
                 let options = GetOptions::from_query(pairs)?;
                 let bytes = if self.sends_cached_json(form) { 0 } else { self.stored_bytes() };
                 if bytes > 0 {
-                    // Order: a request that waits for a future revision must not hold a budget.
+                    // Order: a request that waits for a future revision must not hold the
+                    // large-request budget.
                     registry.wait_for_version(target, &options).await?;
                 }
                 let get = async { self.one(registry.get(context, target, &options).await?, form) };
@@ -351,7 +357,8 @@ impl ResourceRequest<'_> {
         Ok(answer)
     }
 
-    /// Runs work on about `bytes` of JSON, away from other requests if that is much.
+    /// Runs work on about `bytes` of JSON. Large work is isolated so that it does not block other
+    /// requests.
     fn run<F: Future>(&self, bytes: usize, work: F) -> impl Future<Output = F::Output> {
         self.door.large.run(&self.context.user.name, bytes, work)
     }
@@ -362,7 +369,7 @@ impl ResourceRequest<'_> {
         self.run(sent.saturating_add(self.stored_bytes()), work)
     }
 
-    /// Returns the size of the named object in the cache; 0 if there is none.
+    /// Returns the size of the named object in the cache, or 0 if it is not cached.
     fn stored_bytes(&self) -> usize {
         let Target { resource, namespace, name, .. } = &self.target;
         if name.is_empty() || !resource.facts.has_verb("watch") {
@@ -373,7 +380,7 @@ impl ResourceRequest<'_> {
         object.map_or(0, |object| object.body().len())
     }
 
-    /// Whether the response consists of cached bytes that need no decoding.
+    /// Returns whether the response consists of cached bytes that need no decoding.
     pub(super) fn sends_cached_json(&self, form: ResponseForm) -> bool {
         let is_plain = form.encoding == Encoding::Json && !form.pretty;
         let is_whole = form.shape == ResponseShape::Object && self.target.subresource.is_none();
@@ -405,7 +412,8 @@ impl ResourceRequest<'_> {
         body::object(&row.schema, &wanted, row.rules_of(&wanted), media, bytes)
     }
 
-    /// What is asked of a deletion, and its context, which knows that too.
+    /// Parses the options of a deletion, and returns them with a request context that includes
+    /// them.
     fn delete_options(&self, bytes: &[u8]) -> Result<(DeleteOptions, RequestContext), Status> {
         let media = self.ask.content_type();
         let (options, shown) = match body::delete_options(&self.resource().schema, media, bytes)? {
@@ -418,7 +426,7 @@ impl ResourceRequest<'_> {
         Ok((options, RequestContext { options: Arc::new(shown), ..self.context.clone() }))
     }
 
-    /// Warnings about a deletion's options.
+    /// Returns the warnings about a deletion's options.
     fn said_of_delete(&self, options: &DeleteOptions) -> Vec<String> {
         let said = self.door.registry.said_of_delete(&self.target, options);
         said.into_iter().map(str::to_owned).collect()
@@ -433,7 +441,7 @@ impl ResourceRequest<'_> {
     ) -> Result<Answer, Status> {
         let mut answer = match outcome {
             Ok(mut answered) => {
-                // Order: as they were given, also by a try that others overtook.
+                // Order: keep warnings in order, including those of attempts that lost a conflict.
                 answered.warnings.splice(0..0, self.context.warnings.all());
                 self.one(answered, form)?
             }
@@ -452,7 +460,7 @@ impl ResourceRequest<'_> {
         Ok(answer)
     }
 
-    /// One object, or a report.
+    /// Builds the response for a single object or `Status`.
     fn one(&self, answered: registry::VerbAnswer, form: ResponseForm) -> Result<Answer, Status> {
         let code = StatusCode::from_u16(answered.code).unwrap_or(StatusCode::OK);
         let mut answer = match answered.body {
@@ -464,7 +472,8 @@ impl ResourceRequest<'_> {
     }
 }
 
-/// What is found in a body and only warned of.
+/// Returns the unknown and duplicate fields of a body as warnings, if the validation mode is
+/// `Warn`.
 fn field_warnings(input: &registry::Input, mode: FieldValidation) -> Vec<String> {
     match mode {
         FieldValidation::Warn => input.findings.clone(),
@@ -504,7 +513,8 @@ where
     asked.run_write(&bytes, review).await
 }
 
-/// Compat: deprecated since 1.19; the store is the one component that is known here.
+/// Serves ComponentStatus. Compat: it is deprecated since 1.19; the store is the only component
+/// reported.
 fn component_statuses(
     door: &ApiState,
     path: &ResourcePath,

@@ -1,7 +1,7 @@
-//! Warnings: lines of a header that kubectl shows to its user.
+//! Adds `Warning` headers, which kubectl shows to its user.
 //!
-//! Compat: each text is sent once. If all texts together exceed [`TOTAL_CHARS_MAX`], each is cut to
-//! [`CUT_CHARS`], and no more are added once the total is reached.
+//! Compat: each text is sent once. If all texts together exceed [`TOTAL_CHARS_MAX`], each is
+//! truncated to [`CUT_CHARS`], and no more are added once the total is reached.
 
 use std::collections::HashSet;
 
@@ -13,11 +13,12 @@ use crate::registry::ServedResource;
 const TOTAL_CHARS_MAX: usize = 4096;
 const CUT_CHARS: usize = 256;
 
-/// The whole texts of a response's warnings. A later warning can cause them all to be cut.
+/// The full texts of a response's warnings, kept because a later warning can cause all of them to
+/// be truncated.
 #[derive(Clone, Default)]
 struct SentWarnings(Vec<String>);
 
-/// Adds warnings.
+/// Adds warnings to a response.
 pub(crate) fn warn(answer: &mut Answer, warnings: &[String]) {
     if !warnings.is_empty() {
         let SentWarnings(earlier) = answer.extensions_mut().remove().unwrap_or_default();
@@ -25,7 +26,8 @@ pub(crate) fn warn(answer: &mut Answer, warnings: &[String]) {
     }
 }
 
-/// Compat: the warning of a version stands before all others.
+/// Adds the deprecation warning of a resource's API version. Compat: it comes before all other
+/// warnings.
 pub(crate) fn warn_of_version(answer: &mut Answer, row: &ServedResource) {
     let Some(warning) = row.deprecation_warning() else { return };
     let SentWarnings(others) = answer.extensions_mut().remove().unwrap_or_default();

@@ -1,22 +1,22 @@
-//! Watches take turns at their sockets.
+//! Makes watches take turns writing to their sockets.
 //!
 //! One change can wake ten thousand watches. If all of them wrote at once, every other request
-//! would wait behind ten thousand system calls. In turns, other requests pass between them, and a
+//! would wait behind ten thousand system calls. With turns, other requests run in between, and a
 //! watch whose turn comes late sends the later changes in the same call.
 //!
-//! Invariants: turns come in the order in which they were asked for; a watch holds nothing during
-//! its turn, so a client that does not read delays no other client.
+//! Invariants: turns are granted in the order in which they were requested. A watch holds nothing
+//! during its turn, so a client that does not read delays no other client.
 
 use tokio::sync::{mpsc, oneshot};
 
-/// Watches that write before other tasks run again.
+/// The number of watches that may write before other tasks run again.
 const TURNS_AT_ONCE: usize = 32;
 
-/// The queue of watches that have something to send. Each open watch is in it at most once.
+/// The queue of watches that have events to send. Each open watch is in the queue at most once.
 pub(crate) struct WatchTurns(mpsc::UnboundedSender<oneshot::Sender<()>>);
 
 impl WatchTurns {
-    /// Starts the task that gives the turns; it ends when this value is dropped.
+    /// Starts the task that grants the turns. The task ends when the returned value is dropped.
     pub(crate) fn start() -> Self {
         let (sender, mut queue) = mpsc::unbounded_channel::<oneshot::Sender<()>>();
         tokio::spawn(async move {
@@ -32,7 +32,7 @@ impl WatchTurns {
         Self(sender)
     }
 
-    /// Waits for a turn.
+    /// Waits for this watch's turn to write.
     pub(super) async fn wait(&self) {
         let (sender, turn) = oneshot::channel();
         if self.0.send(sender).is_ok() {

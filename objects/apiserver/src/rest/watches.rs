@@ -1,7 +1,8 @@
-//! Watches: one JSON event per line or one protobuf event per frame, while the client reads.
+//! Streams watch events, as one JSON event per line or one protobuf event per frame, while the
+//! client reads.
 //!
-//! Invariants: ready events are sent together; an event's line is encoded once for all watchers; a
-//! watch ends at its timeout or when the server stops, and never delays writers.
+//! Invariants: events that are ready are sent together. An event's line is encoded once for all
+//! watchers. A watch ends at its timeout or when the server stops, and never delays writers.
 
 use std::sync::Arc;
 
@@ -26,11 +27,11 @@ use crate::registry::{self, ListOptions, ServedResource};
 use crate::status::{Reason, Status};
 use crate::tables::Headers;
 
-/// How much is put together before it is sent, in bytes.
+/// The size in bytes at which a batch of events is sent.
 const BATCH_BYTES: usize = 64 * 1024;
 const DEADLINE: &str = "context deadline exceeded";
 
-/// Opens a watch.
+/// Handles a watch request and returns the streaming response.
 pub(crate) async fn answer(
     door: &Arc<ApiState>,
     ask: &RequestInfo,
@@ -38,7 +39,7 @@ pub(crate) async fn answer(
     form: ResponseForm,
 ) -> Result<Answer, Status> {
     let mut pairs = ask.query.pairs().to_vec();
-    // The legacy path says so without the parameter.
+    // The legacy `/watch/` path requests a watch without the `watch` parameter.
     pairs.insert(0, ("watch".to_owned(), "true".to_owned()));
     let mut options = ListOptions::from_query(&pairs)?;
     options.is_metadata_only = form.is_metadata_only();
@@ -47,7 +48,7 @@ pub(crate) async fn answer(
         _ => "application/json",
     };
     if options.timeout_seconds.is_some_and(|seconds| seconds < 0) {
-        // Compat: it opens, and its time is up at once.
+        // Compat: with a negative timeout the watch opens and times out immediately.
         let line = error_line(form, &Status::plain(500, Reason::InternalError, DEADLINE));
         return Ok(answer::typed(StatusCode::OK, media, line));
     }
@@ -82,7 +83,7 @@ impl WatchLines {
         })
     }
 
-    /// Waits for an event.
+    /// Waits for the next event and returns it encoded.
     async fn one(&mut self) -> Option<Bytes> {
         if self.over {
             return None;
@@ -94,7 +95,7 @@ impl WatchLines {
         Some(self.line(first))
     }
 
-    /// Waits for an event and takes along what else is there.
+    /// Waits for the next event, and batches it with the further events that are ready.
     async fn batch(&mut self) -> Option<Bytes> {
         let first = self.one().await?;
         self.door.watch_turns.wait().await;
@@ -106,7 +107,7 @@ impl WatchLines {
             }
             _ => None,
         };
-        // Most often one event is all there is: its shared line goes out as it is.
+        // Usually there is only one event, so its shared line is sent without copying.
         let Some(event) = second.take() else { return Some(first) };
         let mut batch = BytesMut::with_capacity(first.len() * 4);
         batch.extend_from_slice(&first);
@@ -136,14 +137,14 @@ impl WatchLines {
     }
 }
 
-/// Writes events as lines in the shape that was asked for.
+/// Encodes watch events in the requested format.
 struct EventWriter {
     shaper: Shaper,
-    /// For protobuf of the objects as they are cached.
+    /// The encoder for sending cached objects as protobuf, if that format was requested.
     encoder: Option<CachedEncoder>,
     resource: Arc<ServedResource>,
     form: ResponseForm,
-    /// Whether the columns have been sent.
+    /// Whether the table's column definitions have been sent.
     sent_columns: bool,
 }
 
@@ -213,11 +214,12 @@ impl EventWriter {
             let headers = if sent_columns { Headers::Hidden } else { Headers::Shown };
             object = self.shaper.bookmark_table(&object["metadata"], self.form, headers);
         } else if self.form.shape == ResponseShape::Object {
-            // Compat: a bookmark is an empty object of its kind, with what Go writes even then.
+            // Compat: a bookmark is an empty object of its kind, including the fields that Go
+            // serializes even when empty.
             let typed = normalize(&self.resource.schema, self.resource.type_id, object);
             object = typed.map_err(|error| Status::internal(error.message))?;
-            // Compat: it is built from the internal object: annotations that are fields there are
-            // included, and the replica count is always set.
+            // Compat: kube-apiserver builds a bookmark from its internal type, so annotations that
+            // are fields of that type are included, and the replica count is always set.
             if let Some((name, zero)) = self.resource.rule.internal_annotation {
                 object["metadata"]["annotations"][name] = zero.into();
             }
@@ -231,7 +233,7 @@ impl EventWriter {
     }
 }
 
-/// An event in the encoding that was asked for, of an object in JSON.
+/// Encodes a watch event in the requested encoding, from an object in JSON.
 fn event_of(form: ResponseForm, word: &str, object: &[u8]) -> Result<Bytes, Status> {
     if form.encoding != Encoding::Protobuf {
         return Ok(line_of(word, object));

@@ -1,6 +1,6 @@
-//! Answers over WebSocket: watches, with one event in each message, and logs.
+//! Serves watches, with one event per message, and logs over WebSocket.
 //!
-//! Invariant: what the client sends is read and dropped, in messages of bounded size.
+//! Invariant: messages from the client are limited in size, and are read and discarded.
 
 use std::io;
 
@@ -32,22 +32,24 @@ use super::request_info::{self, RequestInfo};
 use crate::access::headers::text;
 use crate::status::Status;
 
-/// Browsers cannot set headers, so they send their token as the name of a subprotocol.
+/// The prefix of the subprotocol in which browsers send their token, because they cannot set
+/// headers.
 const TOKEN_PROTOCOL: &str = "base64url.bearer.authorization.k8s.io.";
 const BINARY_LOG: &str = "binary.k8s.io";
 const BASE64_LOG: &str = "base64.binary.k8s.io";
 const VERSION: &str = "13";
 const READ_BUFFER_BYTES: usize = 1024;
 const RECEIVED_BYTES_MAX: usize = 64 * 1024;
-/// Above the largest event. It bounds the answers to pings that a client does not read.
+/// The size limit of the write buffer, which is above the largest event. It bounds the replies to
+/// pings that a client does not read.
 const UNSENT_BYTES_MAX: usize = 16 * 1024 * 1024;
 
-/// Whether a request asks for a WebSocket.
+/// Returns whether a request asks to upgrade to WebSocket.
 fn is_asked(headers: &HeaderMap) -> bool {
     request_info::header(headers, UPGRADE).eq_ignore_ascii_case("websocket")
 }
 
-/// The connection of a request that asks for a WebSocket.
+/// Returns the pending connection upgrade if the request is for a WebSocket.
 pub(crate) fn upgrade_of(ask: &RequestInfo) -> Option<OnUpgrade> {
     ask.upgrade.clone().filter(|_| is_asked(&ask.headers))
 }
@@ -80,13 +82,13 @@ pub(super) fn move_token(headers: &mut HeaderMap) -> Result<(), Status> {
     Ok(())
 }
 
-/// The subprotocols that a client offers, the preferred one first.
+/// Returns the subprotocols that a client offers, in order of preference.
 pub(crate) fn protocols(headers: &HeaderMap) -> impl Iterator<Item = &str> {
     let lists = headers.get_all(SEC_WEBSOCKET_PROTOCOL).iter().flat_map(text);
     lists.flat_map(|list| list.split(',')).map(str::trim)
 }
 
-/// Answers the handshake, and sends the events after it.
+/// Completes the WebSocket handshake, then sends the watch events.
 pub(super) fn answer(
     ask: &RequestInfo,
     upgrade: OnUpgrade,
@@ -98,14 +100,14 @@ pub(super) fn answer(
         _ => event.try_into().map(Message::Text).map_err(io::Error::other),
     });
     let answer = accept(ask, upgrade, protocols(&ask.headers).next(), messages.boxed());
-    // Compat: any origin will do, but there must be one.
+    // Compat: the `Origin` header is required, but may have any value.
     if answer.status().is_informational() && ask.header(ORIGIN).is_empty() {
         return answer::bare(StatusCode::FORBIDDEN);
     }
     answer
 }
 
-/// Answers the handshake, and sends a log after it. Compat: the first message is empty.
+/// Completes the WebSocket handshake, then sends a log. Compat: the first message is empty.
 pub(crate) fn answer_log(ask: &RequestInfo, upgrade: OnUpgrade, log: ByteChunks) -> Answer {
     let protocol = protocols(&ask.headers).find(|it| [BINARY_LOG, BASE64_LOG].contains(it));
     if protocol.is_none() && protocols(&ask.headers).next().is_some() {
@@ -119,7 +121,8 @@ pub(crate) fn answer_log(ask: &RequestInfo, upgrade: OnUpgrade, log: ByteChunks)
     accept(ask, upgrade, protocol, messages.boxed())
 }
 
-/// Answers the handshake, and sends messages after it. An error breaks the connection off.
+/// Completes the WebSocket handshake, then sends the messages. An error in the stream aborts the
+/// connection.
 pub(crate) fn accept(
     ask: &RequestInfo,
     upgrade: OnUpgrade,
@@ -169,7 +172,7 @@ async fn send(upgrade: OnUpgrade, mut messages: BoxStream<'static, io::Result<Me
         }
     }
     let close = CloseFrame { code: CloseCode::Normal, reason: "".into() };
-    // A client that is gone misses nothing by a failure here.
+    // A failure is harmless here, because it means that the client has disconnected.
     drop(timeout(UNREAD_TIMEOUT, socket.close(Some(close))).await);
     // A socket that is closed with unread bytes is reset, and loses its last messages.
     drop(timeout(UNREAD_TIMEOUT, socket.count()).await);

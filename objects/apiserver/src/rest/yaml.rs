@@ -1,11 +1,11 @@
-//! JSON written as YAML, as Kubernetes' own tools print it: block style, lists not indented under
-//! their key, keys sorted.
+//! Prints JSON as YAML in the style of Kubernetes' tools: block style, lists not indented under
+//! their key, and sorted keys.
 
 use std::fmt::Write as _;
 
 use schema::Value;
 
-/// The document, with its last line ended.
+/// Returns a value as a YAML document that ends with a newline.
 pub(crate) fn print(value: &Value) -> String {
     let mut out = String::new();
     match value {
@@ -19,7 +19,8 @@ pub(crate) fn print(value: &Value) -> String {
     out
 }
 
-/// A value that is not empty, one line per entry, the cursor at the start of a line.
+/// Writes a non-empty map or list with one line per entry. The output must already be indented for
+/// the first entry.
 fn block(out: &mut String, value: &Value, depth: usize) {
     match value {
         Value::Object(map) => {
@@ -65,7 +66,7 @@ fn entry(out: &mut String, key: &str, value: &Value, depth: usize) {
     }
 }
 
-/// A value behind a dash.
+/// Writes a list item's value after its dash.
 fn inner(out: &mut String, value: &Value, depth: usize) {
     match value {
         Value::Object(map) if !map.is_empty() => block(out, value, depth),
@@ -100,7 +101,7 @@ fn text(out: &mut String, value: &str, depth: usize) {
     if is_plain(value) {
         folded(out, value, depth);
     } else if value.chars().any(char::is_control) || reads_as_other(value) {
-        // JSON's strings are YAML's double-quoted ones.
+        // A JSON string is also a valid double-quoted YAML string.
         write!(out, "{}", Value::from(value)).expect("a string takes everything");
     } else {
         out.push('\'');
@@ -109,7 +110,8 @@ fn text(out: &mut String, value: &str, depth: usize) {
     }
 }
 
-/// Compat: a line that is longer than this is broken at the next single space.
+/// Writes a string with line folding. Compat: a line longer than 80 columns is broken at the next
+/// single space.
 fn folded(out: &mut String, value: &str, depth: usize) {
     const WIDTH: usize = 80;
     let begin = out.rfind('\n').map_or(0, |at| at + 1);
@@ -131,7 +133,8 @@ fn folded(out: &mut String, value: &str, depth: usize) {
     }
 }
 
-/// The literal form, its end marked by how many newlines there are.
+/// Writes a multi-line string as a literal block, with the chomping indicator that matches its
+/// trailing newlines.
 fn lines(out: &mut String, value: &str, depth: usize) {
     let chomp = match (value.ends_with("\n\n") || value == "\n", value.ends_with('\n')) {
         (true, _) => "+",
@@ -165,7 +168,7 @@ fn is_plain(value: &str) -> bool {
         && !reads_as_other(value)
 }
 
-/// Whether an unquoted form would be no string.
+/// Returns whether YAML would parse the unquoted text as something other than a string.
 fn reads_as_other(value: &str) -> bool {
     const WORDS: [&str; 11] =
         ["", "~", "null", "true", "false", "yes", "no", "on", "off", "y", "n"];
@@ -181,7 +184,7 @@ fn is_number_or_time(value: &str) -> bool {
     let digits = value.replace('_', "");
     let unsigned = digits.trim_start_matches(['+', '-']);
     let based = ["0x", "0o", "0b"].iter().any(|base| unsigned.starts_with(base));
-    // A date alone and a full time are timestamps; `1:30` is a number of base sixty.
+    // YAML parses a date, with or without a time, as a timestamp, and `1:30` as a base-60 number.
     let date = value.len() >= 10 && value.is_char_boundary(10) && is_date(&value[..10]);
     let sixty = unsigned.contains(':')
         && unsigned.chars().all(|c| c.is_ascii_digit() || c == ':' || c == '.');

@@ -1,6 +1,7 @@
-//! Field selectors: terms on the fields that a kind's row declares selectable.
+//! Field selectors: conditions on the fields that a resource declares as selectable.
 //!
-//! Invariant: every field of a parsed selector is one that the row supports, by its stored name.
+//! Invariant: every field in a parsed selector is supported by the resource, and has its stored
+//! name.
 
 use std::fmt;
 
@@ -8,56 +9,56 @@ use values::quote::quoted;
 
 use super::{Lookup, SelectorError};
 
-/// Terms on selectable fields, all of which must hold. The default selects everything.
+/// A field selector: a list of terms that must all match. The default selects everything.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct FieldSelector {
     terms: Vec<FieldTerm>,
 }
 
-/// One condition on one field.
+/// A condition on a single field.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct FieldTerm {
     /// The field's path, such as `spec.nodeName`.
     pub field: String,
     /// Whether the field must equal the value, or must differ from it.
     pub equal: bool,
-    /// The value. An absent field has the empty one.
+    /// The value to compare with. An absent field has the empty string as its value.
     pub value: String,
 }
 
-/// The fields that a resource can be selected by: part of its row.
+/// The fields by which a resource's objects can be selected.
 #[derive(Clone, Copy, Debug)]
 pub struct FieldLabels<'a> {
     /// The supported fields.
     pub supported: &'a [&'a str],
-    /// Names that stand for supported fields: (asked, meant).
+    /// Aliases of supported fields, as (requested name, stored name).
     pub renamed: &'a [(&'a str, &'a str)],
-    /// How an unsupported field is refused.
+    /// The style of the error message for an unsupported field.
     pub words: UnknownFieldWords,
 }
 
-/// The words for an unsupported field, which differ between kinds.
+/// The wording of the error for an unsupported field, which differs between kinds.
 #[derive(Clone, Copy, Debug)]
 pub enum UnknownFieldWords {
-    /// Kinds without selectable fields of their own.
+    /// The wording for kinds that have no selectable fields besides name and namespace.
     OnlyMetadata,
-    /// Most kinds with selectable fields of their own.
+    /// The wording for most kinds that have their own selectable fields.
     NotSupported,
-    /// As Job and a few others word it, with the kind's name.
+    /// The wording for Job and a few other kinds, which includes the kind's name.
     NotSupportedForKind(&'static str),
-    /// As ResourceSlice words it, with the group, version and kind.
+    /// The wording for ResourceSlice, which includes the group, version and kind.
     NotSupportedFor(&'static str),
 }
 
 impl<'a> FieldLabels<'a> {
-    /// Kinds that can be selected by name and namespace alone.
+    /// The fields of kinds that can be selected only by name and namespace.
     pub const METADATA: Self = Self {
         supported: &["metadata.name", "metadata.namespace"],
         renamed: &[],
         words: UnknownFieldWords::OnlyMetadata,
     };
 
-    /// A kind with these fields, its error texts in the common words.
+    /// Declares these fields as selectable, with the most common error wording.
     pub const fn of(supported: &'a [&'a str]) -> Self {
         Self { supported, renamed: &[], words: UnknownFieldWords::NotSupported }
     }
@@ -86,9 +87,10 @@ impl<'a> FieldLabels<'a> {
 }
 
 impl FieldSelector {
-    /// Reads `spec.nodeName=a,status.phase!=b`. The empty text selects everything.
+    /// Parses a selector such as `spec.nodeName=a,status.phase!=b`. An empty string selects
+    /// everything.
     ///
-    /// *Shape*: in a value, `\`, `,` and `=` are written with a backslash before them.
+    /// *Shape*: in a value, `\`, `,` and `=` are escaped with a backslash.
     pub fn parse(text: &str, by: &FieldLabels<'_>) -> Result<Self, SelectorError> {
         let mut terms = Self::terms_of(text)?;
         for term in &mut terms {
@@ -100,12 +102,12 @@ impl FieldSelector {
         Ok(Self { terms })
     }
 
-    /// The terms of a selector on any fields.
+    /// Parses the terms of a selector without checking whether their fields are supported.
     pub fn terms_of(text: &str) -> Result<Vec<FieldTerm>, SelectorError> {
         let mut parts = split_terms(text);
         parts.sort_unstable();
-        // Order: every term is read before any field is looked up, so that a text which is no
-        // selector is refused as such whatever its fields are.
+        // Order: all terms are parsed before any field is looked up, so that a syntax error is
+        // reported as such, whatever the fields are.
         let mut terms = Vec::new();
         for part in parts.into_iter().filter(|part| !part.is_empty()) {
             let Some((field, equal, value)) = split_term(part) else {
@@ -122,28 +124,29 @@ impl FieldSelector {
         Ok(terms)
     }
 
-    /// The selector of one field with one value.
+    /// Creates a selector that requires a field to equal a value.
     pub fn equal(field: impl Into<String>, value: impl Into<String>) -> Self {
         Self { terms: vec![FieldTerm { field: field.into(), equal: true, value: value.into() }] }
     }
 
-    /// Whether it restricts nothing.
+    /// Returns whether the selector matches every object.
     pub fn is_everything(&self) -> bool {
         self.terms.is_empty()
     }
 
-    /// Its terms.
+    /// Returns the selector's terms.
     pub fn terms(&self) -> &[FieldTerm] {
         &self.terms
     }
 
-    /// The one value that a field must have, so that an index can be asked: `metadata.name=x`.
+    /// Returns the exact value that the selector requires for a field, as in `metadata.name=x`, so
+    /// that an index can be used.
     pub fn required(&self, field: &str) -> Option<&str> {
         let term = self.terms.iter().find(|term| term.equal && term.field == field)?;
         Some(&term.value)
     }
 
-    /// Whether an object with these fields is selected.
+    /// Returns whether an object with these fields matches the selector.
     pub fn matches<F: Lookup + ?Sized>(&self, fields: &F) -> bool {
         self.terms.iter().all(|term| {
             let value = fields.lookup(&term.field).unwrap_or_default();
@@ -152,7 +155,7 @@ impl FieldSelector {
     }
 }
 
-/// The canonical text, as `parse` reads it.
+/// Formats the selector in its canonical form, which `parse` accepts.
 impl fmt::Display for FieldSelector {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         for (i, term) in self.terms.iter().enumerate() {
@@ -170,7 +173,7 @@ impl fmt::Display for FieldSelector {
     }
 }
 
-/// The parts between commas that have no backslash before them.
+/// Splits a selector at its unescaped commas.
 fn split_terms(text: &str) -> Vec<&str> {
     let mut escaped = false;
     text.split(|c| {
@@ -181,7 +184,7 @@ fn split_terms(text: &str) -> Vec<&str> {
     .collect()
 }
 
-/// Field, whether it must be equal, and the value as written.
+/// Splits a term into its field, whether it tests for equality, and its still-escaped value.
 fn split_term(term: &str) -> Option<(&str, bool, &str)> {
     for (at, _) in term.char_indices() {
         let (field, rest) = term.split_at(at);

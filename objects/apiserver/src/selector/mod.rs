@@ -1,29 +1,31 @@
-//! Label and field selectors: parsed from query parameters, printed back, and matched.
+//! Label and field selectors: parsing from query parameters, formatting and matching.
 //!
-//! Invariant: a parsed selector prints to one canonical text, and that text parses to an equal
-//! selector. Error texts are kube-apiserver's, since clients show them as they are.
-//! Must not know: requests, storage, or which fields a kind can be selected by (its row says so).
+//! Invariant: a parsed selector has one canonical text, which parses back to an equal selector.
+//! Error messages match kube-apiserver's, because clients show them unchanged. Must not know:
+//! requests, storage, or which fields are selectable for a kind (its resource declares them).
 
 mod fields;
 
 pub use fields::{FieldLabels, FieldSelector, FieldTerm, UnknownFieldWords};
 pub use values::selector::{LabelSelector, Lookup, Operator, Requirement, SelectorError};
 
-/// What a list or watch asks for: objects whose labels and selectable fields both match.
+/// The filter of a list or watch: it selects objects whose labels and selectable fields both match.
 ///
 /// The default selects everything.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Selector {
-    /// What the labels must satisfy.
+    /// The selector for the object's labels.
     pub labels: LabelSelector,
-    /// What the selectable fields must satisfy.
+    /// The selector for the object's selectable fields.
     pub fields: FieldSelector,
 }
 
 impl Selector {
-    /// Reads the two query parameters; absent ones are empty texts.
+    /// Parses the label and field selector parameters. An absent parameter is passed as an empty
+    /// string.
     ///
-    /// *Errors*: a bad request in the words of the part that did not parse; labels are read first.
+    /// *Errors*: the parse error of the first invalid selector, for a 400 response; labels are
+    /// parsed first.
     pub fn parse(labels: &str, fields: &str, by: &FieldLabels<'_>) -> Result<Self, SelectorError> {
         Ok(Self {
             labels: LabelSelector::parse(labels)?,
@@ -31,12 +33,12 @@ impl Selector {
         })
     }
 
-    /// Whether it restricts nothing, so that no object has to be looked at.
+    /// Returns whether the selector matches every object, so that no object needs to be inspected.
     pub fn is_everything(&self) -> bool {
         self.labels.is_everything() && self.fields.is_everything()
     }
 
-    /// Whether an object with these labels and selectable fields is selected.
+    /// Returns whether an object with these labels and selectable fields matches.
     pub fn matches<L, F>(&self, labels: &L, fields: &F) -> bool
     where
         L: Lookup + ?Sized,

@@ -1,4 +1,4 @@
-//! Makes the authorizers that a server was asked for.
+//! Builds the authorizers for the configured authorization modes.
 
 use std::future::Future;
 use std::sync::Arc;
@@ -13,27 +13,28 @@ use crate::resources::node_authorizer::NodeAuthorizer;
 use crate::resources::node_authorizer::restriction::NodeRestriction;
 use crate::resources::rbac::authorizer::Rbac;
 
-/// A way to decide what users may do.
+/// An authorization mode, as named in `--authorization-mode`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum AuthorizationMode {
     /// Authenticated users may do everything.
     AlwaysAllow,
     /// Denies all users except members of `system:masters`.
     AlwaysDeny,
-    /// By the policies of a file.
+    /// Authorizes requests using the policies in an ABAC file.
     Abac,
-    /// By roles and their bindings.
+    /// Authorizes requests using RBAC roles and bindings.
     Rbac,
-    /// Nodes may do what they need for their own pods.
+    /// Allows nodes the access that they need for their own pods.
     Node,
 }
 
-/// The admission plugins that complete them.
+/// Returns the admission plugins that complement the authorizers: NodeRestriction, if enabled.
 pub(super) fn plugins(options: &Options) -> Vec<Arc<dyn Plugin>> {
     if options.node_restriction { vec![Arc::new(NodeRestriction)] } else { Vec::new() }
 }
 
-/// The authorizers of some modes in their order, and what keeps them informed.
+/// Builds the authorizer chain in the order of `modes`, and a future that keeps the authorizers up
+/// to date.
 pub(super) fn authorizers(
     modes: &[AuthorizationMode],
     registry: &Arc<Registry>,

@@ -1,4 +1,4 @@
-//! Where the objects of each resource are stored, for the encryption of a store.
+//! Sets up encryption at rest, by mapping each resource to its key prefix in the store.
 
 use std::sync::Arc;
 
@@ -10,8 +10,8 @@ use crate::resources::KINDS;
 use crate::rest::HealthCheck;
 use crate::storage::Storage;
 
-/// A storage whose objects are sealed as a configuration says; `prefix` is what its keys begin with
-/// in the store.
+/// Wraps a storage so that its objects are encrypted as configured. `prefix` is the prefix of its
+/// keys in the store.
 #[must_use]
 pub fn encrypted(
     storage: Arc<dyn Storage>,

@@ -1,4 +1,5 @@
-//! The server as a proxy in front of extension servers, and behind the proxies of others.
+//! Front proxy settings: for this server as a proxy to extension servers, and for authenticating
+//! proxies in front of it.
 
 use std::path::{Path, PathBuf};
 
@@ -8,28 +9,30 @@ use super::pki::{self, Pki, PkiError};
 use crate::access::front_proxy::RequestHeaders;
 use crate::access::user::User;
 
-/// Not the users' CA, which signs any approved request: its certificates must not be able to assert
-/// other users.
+/// The name of the front proxy's CA. It is separate from the users' CA, which signs any approved
+/// request and whose certificates must not be able to assert other users.
 const CA: &str = "front-proxy-ca";
-/// Compat: the name of kubeadm's files and certificate.
+/// The name of the front proxy's client certificate and files. Compat: the name that kubeadm uses.
 const CLIENT: &str = "front-proxy-client";
 
-/// See the module's page.
+/// The options for proxying to extension servers and for trusting authenticating proxies.
 #[derive(Debug, Clone, Default)]
 pub struct FrontProxyOptions {
-    /// Whether a CA and a client certificate in the certificate folder take the place of `client`
-    /// and `headers`. They are made when they are missing.
+    /// Whether to use a CA and client certificate from the certificate folder instead of `client`
+    /// and `headers`. They are created if they are missing.
     pub generates: bool,
-    /// The certificate that is shown to extension servers.
+    /// The client certificate that is presented to extension servers.
     pub client: Option<PairFiles>,
-    /// Which proxies may name users in headers; extension servers get the same list.
+    /// The proxies that may identify users in request headers. Extension servers get the same
+    /// settings.
     pub headers: Option<RequestHeaders>,
-    /// Whether redirects of extension servers reach clients.
+    /// Whether redirects from extension servers are passed to clients.
     pub forwards_redirects: bool,
 }
 
 impl FrontProxyOptions {
-    /// The same with what `generates` asks for.
+    /// Returns these options with the generated certificate and headers filled in, if `generates`
+    /// is set.
     pub(super) fn completed(&self, cert_dir: &Path) -> Self {
         if !self.generates {
             return self.clone();

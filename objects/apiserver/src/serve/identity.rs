@@ -1,7 +1,8 @@
 //! Collects the server's credentials from the flags and the certificate folder.
 //!
-//! Invariant: nothing is generated or trusted that the operator has provided. With a serving
-//! certificate, a client CA and a signing key of the operator's, the folder is not even created.
+//! Invariant: no credential is generated or trusted in place of one that the operator has provided.
+//! If the operator provides a serving certificate, a client CA and a signing key, the folder is not
+//! even created.
 
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -24,14 +25,14 @@ use crate::rest::CertificateExpiries;
 /// The credentials of the server and of its first clients.
 #[derive(Debug)]
 pub(super) struct ServerIdentity {
-    /// The certificate folder as it was at the start.
+    /// The content of the certificate folder at startup.
     pub(super) folder: FolderContent,
     pub(super) serving: Arc<Reloading<CertifiedKey>>,
     pub(super) client_cas: ClientCaFiles,
     pub(super) front_proxy: FrontProxyOptions,
-    /// The certificate that is shown to extension servers.
+    /// The client certificate that is presented to extension servers.
     proxy_client: Option<Arc<Reloading<CertifiedKey>>>,
-    /// Empty if a flag names the key.
+    /// The generated key for signing service account tokens; empty if a flag provides the key.
     pub(super) token_key: String,
 }
 
@@ -45,7 +46,8 @@ impl ServerIdentity {
             // A failure is reported when the first file is written.
             drop(private_file::make_folder(cert_dir));
         }
-        // Servers that share the folder may start together. Not every file system locks.
+        // Lock the folder, because servers that share it may start together. Errors are ignored,
+        // since not every file system supports locks.
         let _lock = std::fs::File::open(cert_dir).and_then(|file| file.lock().map(|()| file));
         let folder = issuance.run(provided.as_ref().map(|it| it.current()).as_deref())?;
         let generated = || follow_pair(pki::pair_files(cert_dir, "apiserver"));
@@ -97,7 +99,8 @@ fn follow_pair(files: PairFiles) -> Result<Arc<Reloading<CertifiedKey>>, FileErr
     Reloading::new(move |reader| reader.read_pair(&files))
 }
 
-/// The folder's CA is read once: only a start decides whether it may sign for users.
+/// Loads and reloads the client CAs. The folder's own CA is read only once, because only startup
+/// decides whether it may sign for users.
 fn follow_user_cas(
     own: Option<PathBuf>,
     provided: Option<PathBuf>,

@@ -1,8 +1,9 @@
-//! Issues the certificates and kubeconfigs of the certificate folder: at the start, and again in
-//! the background when a certificate is due.
+//! Issues the certificates and kubeconfigs of the certificate folder: at startup, and again in the
+//! background when a certificate is due for renewal.
 //!
-//! Invariants: nothing is generated that the operator has provided; only a start creates a CA. The
-//! server learns of a renewed certificate from its file, as it does of the operator's.
+//! Invariants: nothing that the operator has provided is generated, and a CA is created only at
+//! startup. The server picks up a renewed certificate from its file, as it does for the operator's
+//! certificates.
 
 use std::net::SocketAddr;
 use std::path::Path;
@@ -18,7 +19,7 @@ use super::{front_proxy, kubelets};
 use crate::access::user::{MASTERS, User};
 use crate::registry::Cidr;
 
-/// *Units*: seconds until a renewal that failed, or was not possible, is tried again.
+/// The delay before retrying a renewal that failed or was not possible. *Units*: seconds.
 const RETRY_SECONDS: i64 = 3600;
 
 /// The settings that decide which certificates the folder needs.
@@ -29,7 +30,7 @@ pub(super) struct Issuance {
     hosts: Vec<String>,
 }
 
-/// The content of the folder after a pass. Parts that are not in use are empty.
+/// The content of the certificate folder after an issuance pass. Unused parts are empty.
 #[derive(Debug, Default)]
 pub(super) struct FolderContent {
     /// The CA of the folder.
@@ -39,7 +40,7 @@ pub(super) struct FolderContent {
     /// The certificates with which clients verify the server, as PEM.
     pub(super) server_cas: String,
     pub(super) controllers: Option<Kubeconfig>,
-    /// When the first certificate is due. *Units*: Unix time in seconds.
+    /// The earliest time at which a certificate is due for renewal. *Units*: Unix time in seconds.
     pub(super) renew_at_s: Option<i64>,
 }
 
@@ -48,10 +49,12 @@ impl Issuance {
         Issuance { options: options.clone(), address, hosts: host_names(options, cidr, address) }
     }
 
-    /// Issues what is missing or due. `serving` is the pair of `--tls-cert-file`, if that is given.
+    /// Issues the certificates that are missing or due for renewal. `serving` is the pair from
+    /// `--tls-cert-file`, if given.
     pub(super) fn run(&self, serving: Option<&CertifiedKey>) -> Result<FolderContent, ServeError> {
         let Options { front_proxy, cert_dir, .. } = &self.options;
-        // In parallel with the other certificates, because each new file waits for the disk.
+        // Issue the front proxy's certificates in parallel with the others, because each new file
+        // waits for the disk.
         std::thread::scope(|scope| {
             let proxy = front_proxy.generates.then(|| scope.spawn(|| front_proxy::issue(cert_dir)));
             let mut content = self.issue_by_main_ca(serving)?;
@@ -87,7 +90,8 @@ impl Issuance {
             content.controllers = self.write_kubeconfigs(&pki, &content.server_cas)?;
         }
         if is_foreign {
-            // The controllers in this process trust whatever certificate the server has at a time.
+            // Point the controllers in this process at the certificate file, so that they always
+            // trust the server's current certificate.
             let flag = self.options.serving.as_ref().map(|(certificate, _)| certificate.clone());
             let path = flag.unwrap_or_else(|| cert_dir.join("apiserver.crt"));
             content.controllers = content.controllers.map(|it| it.with_ca_file(&path));
@@ -98,7 +102,7 @@ impl Issuance {
         Ok(FolderContent { renew_at_s: pki.renew_at_s(), ..content })
     }
 
-    /// Returns the serving chain as PEM, if it is the operator's.
+    /// Returns the serving chain as PEM, if the operator provided it.
     fn provided_chain(&self, serving: Option<&CertifiedKey>) -> Result<Option<String>, PkiError> {
         if let Some(pair) = serving.filter(|_| self.options.serving.is_some()) {
             let blocks = pair.cert.iter().map(|der| credentials::pem::encode("CERTIFICATE", der));
@@ -114,7 +118,8 @@ impl Issuance {
         !has_serving_pair || client_ca.is_none() || kubelets.generates_client
     }
 
-    /// Returns the kubeconfig of the controllers in this process.
+    /// Writes the kubeconfigs, if configured, and returns the kubeconfig for the controllers in
+    /// this process.
     fn write_kubeconfigs(&self, pki: &Pki, cas: &str) -> Result<Option<Kubeconfig>, ServeError> {
         let kubeconfig = |name: &str, file: &str, user: User| match pki.client(file, &user) {
             Ok(client) => Kubeconfig::new(name, url_of(self.address), cas, &client).map(Some),
@@ -145,7 +150,7 @@ impl Issuance {
     ) {
         let (issuance, mut known) = (Arc::new(self), serving.current());
         loop {
-            // The date is compared each time, because a timer stops while the machine sleeps.
+            // Compare the wall clock on each pass, because timers stop while the machine sleeps.
             tokio::time::sleep(CHECK_INTERVAL).await;
             let (current, now_s) = (serving.current(), jiff::Timestamp::now().as_second());
             if Arc::ptr_eq(&current, &known) && renew_at_s.is_none_or(|due| now_s < due) {
@@ -167,10 +172,12 @@ impl Issuance {
         }
     }
 
-    /// Returns when the next pass is due. `ca` is the folder's CA at the start.
+    /// Renews the certificates and returns when the next renewal is due. `ca` is the folder's CA
+    /// certificate at startup.
     fn renew(&self, serving: &CertifiedKey, ca: &str) -> Result<Option<i64>, ServeError> {
         let folder = &self.options.cert_dir;
-        // Servers that share the folder are due in the same second. Not every file system locks.
+        // Lock the folder, because servers that share it renew in the same second. Errors are
+        // ignored, since not every file system supports locks.
         let _lock = std::fs::File::open(folder).and_then(|file| file.lock().map(|()| file));
         let has_serving_pair = self.provided_chain(Some(serving))?.is_some();
         if self.needs_ca(has_serving_pair) {

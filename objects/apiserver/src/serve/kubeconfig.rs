@@ -23,7 +23,8 @@ const NAME: &str = "engram";
 pub struct Kubeconfig(Value);
 
 impl Kubeconfig {
-    /// The file calls the user `admin` `engram-admin`. `server` is a URL, and `cas` is PEM.
+    /// Builds a kubeconfig in which the user name is prefixed, so `admin` becomes `engram-admin`.
+    /// `server` is a URL, and `cas` is PEM.
     pub(super) fn new(
         user: &str,
         server: String,
@@ -50,7 +51,8 @@ impl Kubeconfig {
         })))
     }
 
-    /// Names the files of the user's pair in place of their content, so that a client follows them.
+    /// Refers to the user's certificate and key by file path instead of embedding them, so that a
+    /// client sees renewals.
     pub(super) fn with_files(mut self, files: &PairFiles) -> Self {
         if let (Some(certificate), Some(key)) = (files.certificate.to_str(), files.key.to_str()) {
             self.0["users"][0]["user"] =
@@ -59,7 +61,8 @@ impl Kubeconfig {
         self
     }
 
-    /// Names a regular file of trusted certificates in place of the embedded ones.
+    /// Refers to the trusted certificates by file path instead of embedding them, if `path` is a
+    /// regular file.
     pub(super) fn with_ca_file(mut self, path: &Path) -> Self {
         if let Some(path) = path.to_str().filter(|_| path.is_file()) {
             let cluster = &mut self.0["clusters"][0]["cluster"];
@@ -68,12 +71,12 @@ impl Kubeconfig {
         self
     }
 
-    /// The file's text: JSON, which is YAML too.
+    /// Returns the kubeconfig as JSON, which is also valid YAML.
     pub fn text(&self) -> String {
         format!("{:#}\n", self.0)
     }
 
-    /// Creates or updates the file, readable by its owner alone.
+    /// Creates or updates the kubeconfig file, readable only by its owner.
     pub(super) fn write(&self, path: &Path) -> io::Result<()> {
         let Some(text) = private_file::read_if_present(path)? else {
             let parent = path.parent().filter(|parent| !parent.as_os_str().is_empty());

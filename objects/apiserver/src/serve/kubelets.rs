@@ -1,4 +1,5 @@
-//! The server as a client of kubelets: for logs, exec, attach, port forwarding and node proxies.
+//! Configures the server as a client of kubelets, for logs, exec, attach, port forwarding and node
+//! proxies.
 
 use std::path::{Path, PathBuf};
 use std::time::Duration;
@@ -9,26 +10,27 @@ use super::pki::{self, Pki, PkiError};
 use crate::access::user::{MASTERS, User};
 use crate::calls::NodeCaller;
 
-/// Compat: the name of kubeadm's files.
+/// The name of the kubelet client certificate's files. Compat: the name that kubeadm uses.
 const CLIENT: &str = "apiserver-kubelet-client";
-/// Compat: kube-apiserver's order.
+/// The default node address types, in order of preference. Compat: kube-apiserver's order.
 const ADDRESS_TYPES: [&str; 5] =
     ["Hostname", "InternalDNS", "InternalIP", "ExternalDNS", "ExternalIP"];
 
-/// How kubelets are reached.
+/// The options for connecting to kubelets.
 #[derive(Debug, Clone)]
 pub struct KubeletOptions {
-    /// The certificate that is shown to kubelets.
+    /// The client certificate that is presented to kubelets.
     pub client: Option<PairFiles>,
-    /// Whether an administrator's certificate from the server's own CA takes the place of `client`.
+    /// Whether to use an administrator certificate from the server's own CA instead of `client`.
     pub generates_client: bool,
-    /// The file of the CAs of kubelets' certificates. Without one, any certificate is accepted.
+    /// The CA file for verifying kubelet certificates. If it is not set, any certificate is
+    /// accepted.
     pub ca: Option<PathBuf>,
-    /// Whether the server's own CA takes the place of `ca`.
+    /// Whether to trust the server's own CA instead of `ca`.
     pub trusts_own_ca: bool,
-    /// The types of a node's addresses, the preferred one first.
+    /// The node address types to use, in order of preference.
     pub address_types: Vec<String>,
-    /// How long connecting to a kubelet may take, with the TLS handshake.
+    /// The timeout for connecting to a kubelet, including the TLS handshake.
     pub timeout: Duration,
 }
 
@@ -46,7 +48,8 @@ impl Default for KubeletOptions {
 }
 
 impl KubeletOptions {
-    /// *Errors*: a certificate or the key is invalid, or they do not belong together.
+    /// Builds the kubelet client. *Errors*: a certificate or the key is invalid, or they do not
+    /// match.
     pub(super) fn caller(&self, cert_dir: &Path) -> Result<NodeCaller, FileError> {
         let client = self.generates_client.then(|| pki::pair_files(cert_dir, CLIENT));
         let ca = self.trusts_own_ca.then(|| cert_dir.join("ca.crt"));
@@ -55,7 +58,7 @@ impl KubeletOptions {
     }
 }
 
-/// Issues the certificate that is shown to kubelets.
+/// Issues the client certificate that is presented to kubelets.
 pub(super) fn issue(pki: &Pki) -> Result<(), PkiError> {
     pki.client(CLIENT, &User::named("kube-apiserver-kubelet-client", MASTERS)).map(drop)
 }

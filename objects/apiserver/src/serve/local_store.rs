@@ -1,4 +1,4 @@
-//! The way to a store in the same process.
+//! Connects the API server to a store in the same process.
 
 use std::convert::Infallible;
 
@@ -8,7 +8,7 @@ use tower::ServiceExt as _;
 
 use crate::storage::{GrpcService, ServiceError};
 
-/// The gRPC services of a store in this process, as the storage takes them.
+/// Wraps the gRPC services of an in-process store in the type that the storage layer expects.
 pub fn in_process<S>(service: S) -> GrpcService
 where
     S: tower::Service<Request<Body>, Response = Response<Body>, Error = Infallible>,

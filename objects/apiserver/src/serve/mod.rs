@@ -1,11 +1,11 @@
 //! Configures, starts and stops an API server.
 //!
-//! `identity` collects the credentials, `pki` keeps the certificate folder, `issuance` fills and
+//! `identity` collects the credentials, `pki` manages the certificate folder, `issuance` fills and
 //! renews it, `authorization` builds the authorizers, `bootstrap` creates the objects that clients
 //! expect, and `kubeconfig` gives users the settings to connect.
 //!
-//! Order of the start: certificates → port → registry and caches → listening → system objects →
-//! ready. Must not know: flags, environment, how the store works.
+//! Startup order: certificates → port → registry and caches → listening → system objects → ready.
+//! Must not know: flags, environment, how the store works.
 
 mod authorization;
 pub(crate) mod bootstrap;

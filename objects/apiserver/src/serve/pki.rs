@@ -30,35 +30,35 @@ use crate::access::user::User;
 const DAY_SECONDS: i64 = 24 * 3600;
 const CA_SECONDS: i64 = 3652 * DAY_SECONDS;
 const LEAF_SECONDS: i64 = 365 * DAY_SECONDS;
-/// How many names a new serving certificate keeps from the old one.
+/// The maximum number of names that a new serving certificate inherits from the old certificate.
 const KEPT_NAMES_MAX: usize = 100;
-/// Opening the folder warns of a certificate this long before it expires.
+/// How long before a certificate expires a warning is logged when the folder is opened.
 const WARN_BEFORE_SECONDS: i64 = 30 * DAY_SECONDS;
 
 /// A certificate chain and its key, as PEM.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct PemPair {
-    /// The chain.
+    /// The certificate chain, as PEM.
     pub certificate: String,
     /// The private key.
     pub key: String,
 }
 
-/// Why there are no usable certificates.
+/// An error in loading or issuing the certificates of the folder.
 #[derive(Debug, thiserror::Error)]
 pub enum PkiError {
-    /// The folder or a file in it.
+    /// The folder or a file in it cannot be accessed.
     #[error("cannot access {path}: {source}")]
     File {
-        /// The file.
+        /// The path of the file or folder.
         path: String,
-        /// The system's error.
+        /// The underlying I/O error.
         source: io::Error,
     },
-    /// A file holds something else.
+    /// A file does not have the expected content.
     #[error("{path} holds no {what}")]
     Content {
-        /// The file.
+        /// The path of the file.
         path: String,
         /// The expected content.
         what: &'static str,
@@ -69,10 +69,10 @@ pub enum PkiError {
     /// A file is missing, and Engram cannot create it.
     #[error("{0} is missing, and cannot be created without {1}")]
     Missing(String, String),
-    /// The CA cannot sign.
+    /// The CA cannot sign a certificate.
     #[error("cannot issue {0} with the CA {1}: {2}; Engram never replaces a CA")]
     Issue(String, String, AuthorityError),
-    /// The CA is not the one with which the server started.
+    /// The CA has changed since the server started.
     #[error("{0} has changed; restart the server to use the new CA")]
     CaChanged(String),
     /// A key or a CA could not be generated.
@@ -84,11 +84,11 @@ pub enum PkiError {
 #[derive(Debug)]
 pub(super) struct Pki {
     folder: PathBuf,
-    /// The name of the CA's files.
+    /// The base name of the CA's files.
     name: &'static str,
     ca: Certificate,
     ca_certificate: String,
-    /// `None` if the operator keeps the key elsewhere.
+    /// The CA's private key; `None` if the operator keeps the key elsewhere.
     ca_key: Option<String>,
     renew_at_s: Cell<Option<i64>>,
 }
@@ -123,17 +123,18 @@ impl Pki {
         PemPair { certificate: self.ca_certificate.clone(), key }
     }
 
-    /// Whether the CA is meant for this server: Engram created it, or was given its key.
+    /// Returns whether the CA is meant for this server: Engram created it, or was given its key.
     pub(super) fn is_own(&self) -> bool {
         self.ca_key.is_some() || self.ca.subject.common_name() == ca_name(self.name)
     }
 
-    /// Whether this CA signed the first certificate of a chain.
+    /// Returns whether this CA signed the first certificate of a chain.
     pub(super) fn has_signed(&self, chain: &str) -> bool {
         Certificate::from_pem(chain).is_some_and(|leaf| leaf.is_signed_by(&self.ca))
     }
 
-    /// Returns when the first certificate that was handed out is due for renewal, in Unix time.
+    /// Returns the earliest time at which a certificate returned so far is due for renewal, in Unix
+    /// time.
     pub(super) fn renew_at_s(&self) -> Option<i64> {
         self.renew_at_s.get()
     }
@@ -189,7 +190,8 @@ impl Pki {
             warn_of_expiry(leaf, &path);
             return Ok(pair);
         }
-        // Other servers that share the folder need their names, and would put them back.
+        // Keep the old names, because other servers that share the folder need them and would
+        // reissue the certificate.
         let others = leaf.names.iter().filter(|name| !request.names.contains(name));
         let others: Vec<_> = others.take(KEPT_NAMES_MAX).cloned().collect();
         request.names.extend(others);
@@ -202,7 +204,7 @@ impl Pki {
         }
     }
 
-    /// Replaces a certificate of Engram's and its key.
+    /// Replaces a certificate that Engram issued, together with its key.
     fn renew(
         &self,
         file: &str,
@@ -211,13 +213,15 @@ impl Pki {
     ) -> Result<PemPair, PkiError> {
         let ((path, key_path), key) = (pair_paths(&self.folder, file), new_key()?);
         let certificate = self.issue(file, request, usage, &key)?;
-        // Order: the key first. The next start issues a certificate for a key that has none.
+        // Order: the key is written first. The next start issues a certificate for a key that has
+        // none.
         private_file::replace_pair((&path, &certificate), (&key_path, &key)).map_err(at(&path))?;
         tracing::info!(path = show(&path), "renewed a certificate");
         Ok(PemPair { certificate, key })
     }
 
-    /// Issues a certificate where there is no pair. A key without one may be the operator's.
+    /// Issues a certificate when there is no valid pair. An existing key is reused, because it may
+    /// be the operator's.
     fn complete_pair(
         &self,
         file: &str,
@@ -238,8 +242,8 @@ impl Pki {
         Ok(PemPair { certificate, key })
     }
 
-    /// A certificate is due after two thirds of its life. None outlives its CA, so renewing one
-    /// that ends with the CA gains nothing.
+    /// Returns when a certificate is due for renewal: after two thirds of its lifetime. Returns
+    /// `None` if it expires with its CA, because no certificate can outlive the CA.
     fn due_at_s(&self, leaf: &Certificate) -> Option<i64> {
         let std::ops::Range { start, end } = leaf.validity;
         (end < self.ca.validity.end).then_some(end - (end - start) / 3)
@@ -263,7 +267,7 @@ impl Pki {
         let usages = ["digital signature", "key encipherment", usage].map(str::to_owned);
         let terms = Terms {
             usages: &usages,
-            // It is valid from yesterday on, for clocks that differ.
+            // Backdate the certificate by a day to tolerate clock skew.
             now_seconds: now() - DAY_SECONDS,
             seconds: LEAF_SECONDS,
             serial: serial_for(&key.public().to_der()),
@@ -303,12 +307,12 @@ pub(super) fn pair_files(folder: &Path, file: &str) -> PairFiles {
     PairFiles { key: if key.exists() { key } else { certificate.clone() }, certificate }
 }
 
-/// Whether a file is exactly one certificate that an API server issued for its folder. An operator
-/// may have signed others with the same CA.
+/// Returns whether a file holds exactly one certificate, which an API server issued for its folder.
+/// An operator may have signed other certificates with the same CA.
 pub(super) fn is_issued_by_engram(file: &str) -> bool {
     let is_alone = pem::file_blocks(file.as_bytes()).is_ok_and(|blocks| blocks.len() == 1);
     let Some(leaf) = Certificate::from_pem(file).filter(|_| is_alone) else { return false };
-    // Compat: the first releases chose random serials, and whole days as validity.
+    // Compat: the first releases used random serial numbers and validity periods of whole days.
     let is_midnight = |seconds: i64| seconds % DAY_SECONDS == 0;
     leaf.serial == serial_for(&leaf.key)
         || (["ca", "front-proxy-ca"].map(ca_name).iter().any(|it| it == leaf.issuer.common_name())
@@ -368,7 +372,7 @@ fn read_or_create(
     }
     let text = generate()?;
     match private_file::create(path, &text) {
-        // Another server that shares the folder was faster.
+        // Another server that shares the folder created the file first.
         Err(error) if error.kind() == io::ErrorKind::AlreadyExists => read(path),
         created => created.map(|()| text).map_err(at(path)),
     }

@@ -1,14 +1,14 @@
-//! Files that their owner alone may read.
+//! Writes files that only their owner may read.
 //!
-//! Invariant: a file appears complete, with its final name and its final mode, and survives a
-//! power cut once it has been written.
+//! Invariant: a file appears complete, with its final name and mode, and survives a power failure
+//! once it has been written.
 
 use std::fs::{DirBuilder, File};
 use std::io::{self, Write as _};
 use std::os::unix::fs::{DirBuilderExt as _, OpenOptionsExt as _};
 use std::path::Path;
 
-/// Makes a folder that its owner alone may enter; one that is there is left as it is.
+/// Creates a folder that only its owner may enter. An existing folder is left unchanged.
 pub(crate) fn make_folder(path: &Path) -> io::Result<()> {
     DirBuilder::new().recursive(true).mode(0o700).create(path)
 }
@@ -31,7 +31,7 @@ pub(super) fn create(path: &Path, text: &str) -> io::Result<()> {
     })
 }
 
-/// Writes a file of mode 600 in place of one that Engram created.
+/// Replaces a file that Engram created with a new file of mode 600.
 pub(super) fn replace(path: &Path, text: &str) -> io::Result<()> {
     publish(path, text, |staged| std::fs::rename(staged, path))
 }
@@ -53,6 +53,6 @@ fn publish(path: &Path, text: &str, name: impl FnOnce(&Path) -> io::Result<()>) 
     // After a rename the staged file is gone already.
     drop(std::fs::remove_file(&staged));
     published?;
-    // A folder that may be written but not read cannot be synced.
+    // A folder that is writable but not readable cannot be synced.
     File::open(path.with_file_name(".")).map_or(Ok(()), |folder| folder.sync_all())
 }

@@ -38,84 +38,88 @@ use crate::rest::{
 };
 use crate::storage::{Compactor, EtcdTls, Storage};
 
-/// How often the store is asked whether it is there, and how long it may take.
+/// The interval and the timeout of the store's health probe.
 const ASK_STORE: Duration = Duration::from_secs(2);
 
-/// How a server is made.
+/// The configuration of an API server.
 #[derive(Debug, Clone)]
 pub struct Options {
-    /// Where it listens; port 0 for any.
+    /// The address to listen on. Port 0 selects any free port.
     pub address: SocketAddr,
     /// The certificate folder.
     pub cert_dir: PathBuf,
-    /// A certificate and key of one's own, in place of the generated ones.
+    /// The operator's serving certificate and key, used instead of generated ones.
     pub serving: Option<(PathBuf, PathBuf)>,
-    /// The CA that signs clients' certificates.
+    /// The CA file for verifying client certificates.
     pub client_ca: Option<PathBuf>,
-    /// Extension servers and authenticating proxies.
+    /// The options for extension servers and authenticating proxies.
     pub front_proxy: FrontProxyOptions,
-    /// How kubelets are reached.
+    /// The options for connecting to kubelets.
     pub kubelets: KubeletOptions,
-    /// The files with which the store is reached, whose expiry the server reports.
+    /// The TLS files used to connect to the store, whose expiry the server reports.
     pub store_tls: EtcdTls,
-    /// Bearer tokens.
+    /// The file of static bearer tokens.
     pub token_file: Option<PathBuf>,
-    /// Tokens of service accounts.
+    /// The options for service account tokens.
     pub tokens: TokenOptions,
-    /// Where requests are recorded.
+    /// The audit log, if requests are audited.
     pub audit: Option<Arc<AuditLog>>,
-    /// Whether the tokens count with which new nodes begin.
+    /// Whether bootstrap tokens, which new nodes use to join, are accepted.
     pub bootstrap_tokens: bool,
     /// Whether `metrics.k8s.io` is served, for simulated nodes and their pods.
     pub simulated_metrics: bool,
-    /// Admission plugins that do not run, by Kubernetes' names.
+    /// The disabled admission plugins, by their Kubernetes names.
     pub plugins_off: Vec<String>,
     /// The storage whose KMS plugins `/readyz` reports.
     pub kms_check: Option<EncryptedStorage>,
-    /// Checks of other parts of the process, which `/readyz` and `/metrics` report too.
+    /// Health checks of other parts of the process, which `/readyz` and `/metrics` also report.
     pub more_checks: Health,
-    /// How admission plugins work.
+    /// The configuration of the admission plugins.
     pub admission: AdmissionConfiguration,
-    /// Whether anonymous clients may read health and version.
+    /// Whether anonymous clients may read the health and version endpoints.
     pub anonymous: bool,
-    /// The authorizers, in order.
+    /// The authorization modes, in order.
     pub authorization: Vec<AuthorizationMode>,
-    /// What the mode ABAC decides by.
+    /// The policies of the ABAC authorizer.
     pub policies: Arc<AbacPolicies>,
-    /// Whether nodes may change nothing but themselves and their own pods.
+    /// Whether NodeRestriction is enabled, so that nodes may modify only themselves and their own
+    /// pods.
     pub node_restriction: bool,
-    /// What a connection must at least have.
+    /// The minimum TLS version and the allowed cipher suites.
     pub tls: TlsLimits,
-    /// The most open connections. Further clients wait in the kernel's queue.
+    /// The maximum number of open connections. Further clients wait in the kernel's queue.
     pub connections_max: usize,
-    /// The built-in APIs that are switched off.
+    /// The settings that disable built-in APIs.
     pub apis: Arc<RuntimeConfig>,
-    /// The range of service addresses.
+    /// The CIDR range of Service cluster IPs.
     pub service_cidr: String,
-    /// Where others reach the server, when that is not where it listens.
+    /// The address at which clients reach the server, if it differs from the listening address.
     pub advertise: Option<IpAddr>,
-    /// Names and addresses that the serving certificate is valid for besides the usual ones.
+    /// Additional names and addresses for the serving certificate.
     pub names: Vec<String>,
-    /// Where the administrator's kubeconfig is written; that of the controllers is written into
-    /// the certificate folder then.
+    /// The path of the administrator's kubeconfig. If it is set, the controllers' kubeconfig is
+    /// also written, into the certificate folder.
     pub kubeconfig: Option<PathBuf>,
-    /// Whether priority levels share the sum of the next two, and requests wait in queues.
+    /// Whether API Priority and Fairness is enabled: priority levels share the sum of `reads_max`
+    /// and `writes_max`, and requests wait in queues.
     pub fairness: bool,
-    /// Reads and writes under way at most.
+    /// The maximum number of read requests in flight.
     pub reads_max: usize,
-    /// See `reads_max`.
+    /// The maximum number of write requests in flight.
     pub writes_max: usize,
-    /// How often this server takes its turn at forgetting the store's old history; none for never.
+    /// How often this server takes its turn at compacting the store's history; `None` disables
+    /// compaction.
     pub compaction_interval: Option<Duration>,
 }
 
-/// Twenty for each of the 5,000 nodes of the largest cluster that Kubernetes supports.
+/// The default connection limit: twenty for each of the 5,000 nodes in the largest cluster that
+/// Kubernetes supports.
 const CONNECTIONS_MAX: usize = 100_000;
-/// Compat: kube-apiserver's default.
+/// The default compaction interval. Compat: kube-apiserver's default.
 const COMPACTION_INTERVAL: Duration = Duration::from_secs(300);
 
 impl Options {
-    /// The defaults, for an address and a certificate folder.
+    /// Returns the default options for an address and a certificate folder.
     pub fn new(address: SocketAddr, cert_dir: PathBuf) -> Self {
         Options {
             address,
@@ -153,44 +157,44 @@ impl Options {
     }
 }
 
-/// Why a server could not start.
+/// An error that prevents the server from starting.
 #[derive(Debug, thiserror::Error)]
 pub enum ServeError {
-    /// The certificates.
+    /// The certificates could not be loaded or issued.
     #[error(transparent)]
     Pki(#[from] PkiError),
-    /// A file of certificates or keys.
+    /// A certificate or key file could not be read.
     #[error(transparent)]
     File(#[from] credentials::reload::FileError),
-    /// The token file.
+    /// The token file could not be read.
     #[error(transparent)]
     Tokens(#[from] TokensError),
-    /// The keys of service accounts' tokens.
+    /// The keys for service account tokens could not be loaded.
     #[error(transparent)]
     TokenKeys(#[from] KeyFileError),
-    /// The TLS configuration.
+    /// The TLS configuration is invalid.
     #[error("cannot use the certificates: {0}")]
     Tls(#[from] rustls::Error),
-    /// The port.
+    /// The server could not listen on its address.
     #[error("cannot listen on {address}: {source}")]
     Listen {
-        /// Where.
+        /// The address to listen on.
         address: SocketAddr,
-        /// Why not.
+        /// The underlying I/O error.
         source: std::io::Error,
     },
-    /// The kubeconfig.
+    /// A kubeconfig could not be written.
     #[error("cannot write {path}: {source}")]
     Kubeconfig {
-        /// Which file.
+        /// The path of the kubeconfig.
         path: String,
-        /// Why not.
+        /// The underlying I/O error.
         source: std::io::Error,
     },
     /// The range of Service addresses is invalid.
     #[error(transparent)]
     ServiceCidr(#[from] InvalidCidr),
-    /// An option that cannot be.
+    /// An option has an invalid value.
     #[error("{0}")]
     Option(String),
 }
@@ -206,13 +210,14 @@ pub struct Server {
     serving: JoinHandle<()>,
 }
 
-/// What has to be done until a server is ready.
+/// The startup steps that must complete before the server is ready.
 #[derive(Debug, Clone)]
 struct Steps {
     store: Arc<StartupStep>,
     caches: Arc<StartupStep>,
     objects: Arc<StartupStep>,
-    /// None when roles decide nothing: then kube-apiserver makes none either.
+    /// The step that creates the default roles. `None` without RBAC, in which case kube-apiserver
+    /// creates none either.
     roles: Option<Arc<StartupStep>>,
 }
 
@@ -249,14 +254,16 @@ impl Steps {
     }
 }
 
-/// Starts a server on the current runtime. It answers from the return on; it is ready when the
-/// store is reached, the caches are filled and the system objects are there.
+/// Starts a server on the current runtime. The server handles requests as soon as this returns. It
+/// is ready once the store is reachable, the caches are filled and the system objects exist.
 ///
-/// *Errors*: certificates, files, the port. If the store is unreachable, the server waits for it.
+/// *Errors*: invalid certificates or files, or the port cannot be bound. If the store is
+/// unreachable, the server waits for it.
 pub async fn serve(options: Options, storage: Arc<dyn Storage>) -> Result<Server, ServeError> {
     let cidr = Cidr::parse(&options.service_cidr)?;
     let seats = seats(&options)?;
-    // Order: the port first, so that a second server changes nothing.
+    // Order: bind the port first, so that a second server on the same port fails before it changes
+    // anything.
     let listener = rest::listen(options.address)
         .map_err(|source| ServeError::Listen { address: options.address, source })?;
     let address = listener.local_addr().unwrap_or(options.address);
@@ -328,7 +335,8 @@ fn registry_options(options: &Options, cidr: Cidr, issuer: Arc<Issuer>) -> Regis
     }
 }
 
-/// Runs `main` to its end. Open requests need the work in `beside` until then.
+/// Runs `main` to completion, and `beside` concurrently until then, because open requests depend on
+/// it.
 async fn run_beside(main: impl Future, beside: impl Future) {
     tokio::select! {
         _ = main => {}
@@ -347,7 +355,7 @@ fn seats(options: &Options) -> Result<InflightLimits, ServeError> {
     }
 }
 
-/// The sorts of tokens whose owners stand in objects, the most usual first.
+/// Builds the authenticators for tokens that are backed by API objects, the most common kind first.
 fn token_checks(
     registry: &Arc<Registry>,
     issuer: &Arc<Issuer>,
@@ -377,7 +385,7 @@ async fn forget(registry: Arc<Registry>, storage: Arc<dyn Storage>, interval: Op
     }
 }
 
-/// What goes on while the server answers.
+/// Runs the background tasks of the server while it serves requests.
 async fn background(door: Arc<ApiState>, steps: Steps) {
     let (registry, aggregator) = (Arc::clone(&door.registry), Arc::clone(&door.aggregator));
     let (ready, routed) = tokio::sync::oneshot::channel();
@@ -386,7 +394,8 @@ async fn background(door: Arc<ApiState>, steps: Steps) {
     let definitions = apiextensions::serving::keep(Arc::clone(&registry), ready);
     let caches = async {
         registry.ready().await;
-        // Order: what users defined is served before the server says that it is ready.
+        // Order: custom resources and extension APIs are served before the server reports that it
+        // is ready.
         if served.await.is_ok() && routed.await.is_ok() {
             steps.caches.done();
         }
@@ -398,7 +407,7 @@ async fn background(door: Arc<ApiState>, steps: Steps) {
             bootstrap::roles::reconcile(of_roles, step).await;
         }
     };
-    // Order: no request needs these objects, so the start does not wait for their writes.
+    // Order: no request needs these objects, so startup does not wait for them to be written.
     let after_start = async {
         steps.wait_done().await;
         let fairness = flowcontrol::upkeep::keep(&registry, door.seats.fairness());
@@ -408,7 +417,7 @@ async fn background(door: Arc<ApiState>, steps: Steps) {
     tokio::join!(definitions, roles, extensions, after_start, door.certificates.warn_regularly());
 }
 
-/// Asks the store now and then whether it is there.
+/// Periodically probes the store and updates its health check.
 async fn ask_store(storage: Arc<dyn Storage>, step: Arc<StartupStep>) {
     let mut pulse = tokio::time::interval(ASK_STORE);
     loop {
@@ -422,47 +431,51 @@ async fn ask_store(storage: Arc<dyn Storage>, step: Arc<StartupStep>) {
 }
 
 impl Server {
-    /// Where it listens.
+    /// Returns the address that the server listens on.
     pub fn address(&self) -> SocketAddr {
         self.address
     }
 
-    /// As `https://127.0.0.1:6443`; of all addresses, the loopback one.
+    /// Returns the server's URL, such as `https://127.0.0.1:6443`. A wildcard address is replaced
+    /// by the loopback address.
     pub fn url(&self) -> String {
         url_of(self.address)
     }
 
-    /// The certificates with which clients verify the server, as PEM.
+    /// Returns the certificates with which clients verify the server, as PEM.
     pub fn ca_certificate(&self) -> &str {
         &self.identity.folder.server_cas
     }
 
-    /// The CA of the certificate folder and its key; empty if they are not in use.
+    /// Returns the CA of the certificate folder and its key; both are empty if they are not in use.
     pub fn ca(&self) -> &PemPair {
         &self.identity.folder.ca
     }
 
-    /// The server's own key for tokens of service accounts, as PEM; empty if a flag names one.
+    /// Returns the server's own key for service account tokens, as PEM; empty if a flag provides
+    /// the key.
     pub fn token_key(&self) -> &str {
         &self.identity.token_key
     }
 
-    /// The kubeconfig of `system:kube-controller-manager`, if the server has its certificate.
+    /// Returns the kubeconfig of `system:kube-controller-manager`, if the server has its
+    /// certificate.
     pub fn controllers(&self) -> Option<&Kubeconfig> {
         self.identity.folder.controllers.as_ref()
     }
 
-    /// Waits until it is ready.
+    /// Waits until the server is ready.
     pub async fn ready(&self) {
         self.steps.wait_done().await;
     }
 
-    /// What keeps it from being ready.
+    /// Returns the failing health checks that keep the server from being ready.
     pub fn faults(&self) -> Vec<String> {
         self.health.faults()
     }
 
-    /// Ends it: no new connections, watches end, requests under way are answered.
+    /// Stops the server: accepts no new connections, ends watches, and completes in-flight
+    /// requests.
     pub async fn stop(self) {
         self.shutdown.cancel();
         // A panic of the serving task has been logged; there is nothing more to wait for.
@@ -470,12 +483,13 @@ impl Server {
     }
 }
 
-/// Where discovery says that the server is.
+/// Returns the server address that discovery reports.
 fn advertised(advertise: Option<IpAddr>, address: SocketAddr) -> String {
     SocketAddr::new(advertise.unwrap_or(address.ip()), address.port()).to_string()
 }
 
-/// Compat: an address of this machine alone can be no endpoint.
+/// Returns the address to publish in the `kubernetes` endpoints. Compat: a loopback or wildcard
+/// address cannot be an endpoint.
 fn published(advertise: Option<IpAddr>, address: SocketAddr) -> Option<Ipv4Addr> {
     match advertise.unwrap_or(address.ip()) {
         IpAddr::V4(ip) if !ip.is_loopback() && !ip.is_unspecified() => Some(ip),

@@ -1,4 +1,5 @@
-//! The TLS configuration of the API server's port, which follows its files.
+//! The TLS configuration of the API server's port, which is updated when its certificate files
+//! change.
 
 use std::sync::Arc;
 
@@ -10,17 +11,18 @@ use rustls::{ConfigBuilder, ServerConfig, WantsVerifier};
 use super::tls_limits::TlsLimits;
 use crate::access::client_certificate::{AnyCertificate, ClientCas};
 
-/// Provides the configuration for each new connection.
+/// Provides the TLS configuration for each new connection.
 #[derive(Debug)]
 pub(super) struct ServingTls {
     builder: ConfigBuilder<ServerConfig, WantsVerifier>,
     certificate: Arc<Reloading<CertifiedKey>>,
-    /// The last configuration, and the CAs that it names to clients.
+    /// The most recently built configuration, and the client CAs that it advertises.
     built: Mutex<Option<(ClientCas, Arc<ServerConfig>)>>,
 }
 
 impl ServingTls {
-    /// *Errors*: the limits leave no cipher suite.
+    /// Creates the provider of TLS configurations. *Errors*: the limits leave no usable cipher
+    /// suite.
     pub(super) fn new(
         certificate: Arc<Reloading<CertifiedKey>>,
         limits: &TlsLimits,
@@ -30,7 +32,7 @@ impl ServingTls {
         Ok(ServingTls { builder, certificate, built: Mutex::default() })
     }
 
-    /// Returns a configuration that asks clients for a certificate of these CAs.
+    /// Returns a configuration that requests a client certificate from one of these CAs.
     pub(super) fn config(&self, cas: ClientCas) -> Arc<ServerConfig> {
         let mut built = self.built.lock();
         if let Some((_, config)) = built.as_ref().filter(|(named, _)| named.is_same(&cas)) {

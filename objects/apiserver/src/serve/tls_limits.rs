@@ -1,20 +1,22 @@
-//! What a connection must at least have: the oldest version of TLS, and the suites of TLS 1.2.
+//! The minimum TLS version and the allowed TLS 1.2 cipher suites.
 //!
-//! Invariant: a limit only takes away of what rustls offers; a name that is unknown is refused.
+//! Invariant: a limit only restricts the set that rustls offers, and an unknown name is rejected.
 
 use rustls::crypto::{CryptoProvider, aws_lc_rs};
 use rustls::{SupportedCipherSuite, SupportedProtocolVersion, version};
 
-/// The limits. By default a connection may use every version and suite that rustls supports.
+/// The restrictions on TLS versions and cipher suites. By default a connection may use every
+/// version and suite that rustls supports.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct TlsLimits {
     only_tls_13: bool,
-    /// By their IANA names; empty for all.
+    /// The allowed cipher suites, by IANA name; empty allows all.
     suites: Vec<String>,
 }
 
-/// Suites that kube-apiserver takes and rustls does not have: without forward secrecy, or without
-/// authenticated encryption. Taken, so that its command lines work; never offered.
+/// Cipher suites that kube-apiserver accepts but rustls lacks, because they have no forward secrecy
+/// or no authenticated encryption. Their names are accepted so that existing command lines work,
+/// but they are never offered.
 const NEVER_OFFERED: [&str; 16] = [
     "TLS_RSA_WITH_RC4_128_SHA",
     "TLS_RSA_WITH_3DES_EDE_CBC_SHA",
@@ -45,9 +47,9 @@ pub enum TlsLimitsError {
 }
 
 impl TlsLimits {
-    /// Reads kube-apiserver's `--tls-min-version` and `--tls-cipher-suites`; both may be empty.
+    /// Parses kube-apiserver's `--tls-min-version` and `--tls-cipher-suites`; both may be empty.
     ///
-    /// *Errors*: an unknown name, in its words.
+    /// *Errors*: an unknown name, with kube-apiserver's message.
     pub fn read(version_min: &str, suites: &[String]) -> Result<Self, TlsLimitsError> {
         let only_tls_13 = match version_min {
             // The two oldest versions are accepted as values, but the minimum stays 1.2.
@@ -59,7 +61,7 @@ impl TlsLimits {
         let mut chosen = Vec::new();
         for name in suites {
             let whole = match name.as_str() {
-                // Compat: two short names of old.
+                // Compat: two suites also have legacy short names.
                 "TLS_ECDHE_RSA_WITH_CHACHA20_POLY1305" => format!("{name}_SHA256"),
                 "TLS_ECDHE_ECDSA_WITH_CHACHA20_POLY1305" => format!("{name}_SHA256"),
                 other => other.to_owned(),
@@ -72,7 +74,8 @@ impl TlsLimits {
         Ok(TlsLimits { only_tls_13, suites: chosen })
     }
 
-    /// The provider without the suites that were not chosen. Compat: those of TLS 1.3 always stay.
+    /// Returns the crypto provider with only the allowed suites. Compat: the TLS 1.3 suites are
+    /// always kept.
     pub(super) fn provider(&self) -> CryptoProvider {
         let mut provider = aws_lc_rs::default_provider();
         provider.cipher_suites.retain(|suite| {
@@ -83,14 +86,14 @@ impl TlsLimits {
         provider
     }
 
-    /// The versions that are spoken.
+    /// Returns the allowed TLS versions.
     pub(super) fn versions(&self) -> Vec<&'static SupportedProtocolVersion> {
         let tls_12 = (!self.only_tls_13).then_some(&version::TLS12);
         [&version::TLS13].into_iter().chain(tls_12).collect()
     }
 }
 
-/// Compat: rustls calls the suites of TLS 1.3 `TLS13_…`.
+/// Returns the IANA name of a suite. Compat: rustls names the TLS 1.3 suites `TLS13_…` instead.
 fn name_of(suite: &SupportedCipherSuite) -> String {
     format!("{:?}", suite.suite()).replacen("TLS13_", "TLS_", 1)
 }

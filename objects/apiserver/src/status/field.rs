@@ -1,7 +1,8 @@
 //! Field errors from validation, with their paths and Kubernetes' messages.
 //!
-//! Invariant: the order of finding is kept; the aggregate names equal errors once, the causes
-//! name each. A collection keeps a limited number of errors, and then says that there were more.
+//! Invariant: errors stay in the order in which they were found. The aggregate message lists equal
+//! errors once, while the causes list each. A collection keeps a limited number of errors, and then
+//! reports that there were more.
 //!
 //! *Source*: apimachinery `pkg/util/validation/field`.
 
@@ -12,10 +13,11 @@ use serde_json::Value;
 
 use super::quote::{json_html, quoted};
 
-/// The most errors that one response reports.
+/// The maximum number of errors that one response reports.
 const ERRORS_MAX: usize = 1000;
 
-/// No error is added once those before it take so many bytes. Each one can show a whole list.
+/// The total size in bytes after which no more errors are added. A single error can contain a whole
+/// list.
 const ERROR_BYTES_MAX: usize = 1 << 20;
 
 /// The path of a field: `spec.containers[0].name`, `metadata.labels[app]`.
@@ -23,37 +25,37 @@ const ERROR_BYTES_MAX: usize = 1 << 20;
 pub struct FieldPath(String);
 
 impl FieldPath {
-    /// The path of a top field.
+    /// Returns the path of a top-level field.
     #[must_use]
     pub fn new(name: &str) -> Self {
         Self(name.to_owned())
     }
 
-    /// No field at all, as the real one prints it.
+    /// Returns the path for no field, which kube-apiserver prints as `<nil>`.
     #[must_use]
     pub fn none() -> Self {
         Self("<nil>".to_owned())
     }
 
-    /// A field below; several may be given at once, joined by dots.
+    /// Returns the path of a child field. `name` may hold several levels, joined by dots.
     #[must_use]
     pub fn child(&self, name: &str) -> Self {
         if self.0.is_empty() { Self(name.to_owned()) } else { Self(format!("{}.{name}", self.0)) }
     }
 
-    /// An element of a list.
+    /// Returns the path of a list element.
     #[must_use]
     pub fn index(&self, index: usize) -> Self {
         Self(format!("{}[{index}]", self.0))
     }
 
-    /// An entry of a map.
+    /// Returns the path of a map entry.
     #[must_use]
     pub fn key(&self, key: &str) -> Self {
         Self(format!("{}[{key}]", self.0))
     }
 
-    /// The text.
+    /// Returns the path as a string.
     #[must_use]
     pub fn as_str(&self) -> &str {
         &self.0
@@ -66,7 +68,7 @@ impl std::fmt::Display for FieldPath {
     }
 }
 
-/// What kind of error a field has.
+/// The type of a field error.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 #[allow(missing_docs, reason = "the words are the documentation")]
 pub enum FieldErrorKind {
@@ -85,7 +87,7 @@ pub enum FieldErrorKind {
 }
 
 impl FieldErrorKind {
-    /// The word of the cause.
+    /// Returns the `reason` of the corresponding cause in a `Status`, such as `FieldValueInvalid`.
     #[must_use]
     pub fn word(self) -> &'static str {
         match self {
@@ -120,7 +122,7 @@ impl FieldErrorKind {
         }
     }
 
-    /// Whether the sentence names the value.
+    /// Returns whether the error message includes the value.
     fn shows_value(self) -> bool {
         !matches!(
             self,
@@ -129,14 +131,16 @@ impl FieldErrorKind {
     }
 }
 
-/// The value an error is about, as it is shown.
+/// The offending value of a field error, in the form in which it is displayed.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub enum BadValue {
-    /// Not shown.
+    /// The value is left out of the message.
     Omitted,
-    /// Strings are quoted, numbers and booleans bare, the rest as JSON (keys sorted).
+    /// A JSON value. Strings are quoted, numbers and booleans are bare, and the rest is JSON with
+    /// sorted keys.
     Value(Value),
-    /// Text shown as it is, for values whose JSON has the order of the Go fields.
+    /// Text that is displayed unchanged, for values whose JSON must have the field order of the Go
+    /// struct.
     Raw(String),
 }
 
@@ -182,16 +186,16 @@ impl From<bool> for BadValue {
     }
 }
 
-/// One error of one field.
+/// A validation error of a single field.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub struct FieldError {
-    /// The path's text.
+    /// The path of the field.
     pub path: String,
     /// The kind of error.
     pub kind: FieldErrorKind,
-    /// The value.
+    /// The offending value.
     pub value: BadValue,
-    /// What ends the sentence; may be empty.
+    /// The explanation at the end of the message; may be empty.
     pub detail: String,
 }
 
@@ -205,7 +209,7 @@ impl FieldError {
         self.path.len() + value + self.detail.len()
     }
 
-    /// The sentence without the path.
+    /// Returns the error message without the path.
     #[must_use]
     pub fn body(&self) -> String {
         let mut text = self.kind.sentence().to_owned();
@@ -242,7 +246,7 @@ impl std::fmt::Display for FieldError {
     }
 }
 
-/// The errors found, in the order of finding.
+/// A list of field errors, in the order in which they were found.
 #[derive(Debug, Clone, PartialEq, Default)]
 pub struct FieldErrors {
     errors: Vec<FieldError>,
@@ -251,36 +255,37 @@ pub struct FieldErrors {
 }
 
 impl FieldErrors {
-    /// None yet.
+    /// Creates an empty list.
     #[must_use]
     pub fn new() -> Self {
         Self::default()
     }
 
-    /// Whether none was found.
+    /// Returns whether the list has no errors.
     #[must_use]
     pub fn is_empty(&self) -> bool {
         self.errors.is_empty()
     }
 
-    /// Whether further errors are dropped. A check whose errors are costly to build can stop then.
+    /// Returns whether further errors are dropped. A check whose errors are costly to build can
+    /// then stop.
     #[must_use]
     pub fn is_full(&self) -> bool {
         self.is_full
     }
 
-    /// How many were kept.
+    /// Returns the number of errors that were kept.
     #[must_use]
     pub fn len(&self) -> usize {
         self.errors.len()
     }
 
-    /// The errors.
+    /// Returns an iterator over the errors.
     pub fn iter(&self) -> std::slice::Iter<'_, FieldError> {
         self.errors.iter()
     }
 
-    /// The errors, to be changed.
+    /// Returns a mutable iterator over the errors.
     pub fn iter_mut(&mut self) -> std::slice::IterMut<'_, FieldError> {
         self.errors.iter_mut()
     }
@@ -302,7 +307,7 @@ impl FieldErrors {
         }
     }
 
-    /// Adds all of another collection.
+    /// Adds all errors of another list.
     pub fn append(&mut self, other: Self) {
         other.errors.into_iter().for_each(|error| self.push(error));
         self.is_full |= other.is_full;
@@ -326,12 +331,12 @@ impl FieldErrors {
         });
     }
 
-    /// A value that must be given is not.
+    /// Adds an error for a required value that is missing.
     pub fn required(&mut self, path: &FieldPath, detail: impl Into<String>) {
         self.add(FieldErrorKind::Required, path, BadValue::Omitted, detail);
     }
 
-    /// A malformed value.
+    /// Adds an error for an invalid value.
     pub fn invalid(
         &mut self,
         path: &FieldPath,
@@ -341,7 +346,8 @@ impl FieldErrors {
         self.add(FieldErrorKind::Invalid, path, value, detail);
     }
 
-    /// A value outside an enumeration; the supported ones are listed in the order given.
+    /// Adds an error for a value outside an enumeration. The supported values are listed in the
+    /// given order.
     pub fn not_supported<S: AsRef<str>>(
         &mut self,
         path: &FieldPath,
@@ -357,39 +363,40 @@ impl FieldErrors {
         self.add(FieldErrorKind::NotSupported, path, value, detail);
     }
 
-    /// A value that must be unique and is not.
+    /// Adds an error for a duplicate of a value that must be unique.
     pub fn duplicate(&mut self, path: &FieldPath, value: impl Into<BadValue>) {
         self.add(FieldErrorKind::Duplicate, path, value, "");
     }
 
-    /// A value that names nothing.
+    /// Adds an error for a value that refers to something that does not exist.
     pub fn not_found(&mut self, path: &FieldPath, value: impl Into<BadValue>) {
         self.add(FieldErrorKind::NotFound, path, value, "");
     }
 
-    /// A value that may not stand here.
+    /// Adds an error for a value that is not allowed in this field.
     pub fn forbidden(&mut self, path: &FieldPath, detail: impl Into<String>) {
         self.add(FieldErrorKind::Forbidden, path, BadValue::Omitted, detail);
     }
 
-    /// More bytes than allowed.
+    /// Adds an error for a value that has too many bytes.
     pub fn too_long(&mut self, path: &FieldPath, bytes_max: usize) {
         let detail = format!("may not be more than {}", counted(bytes_max, "byte"));
         self.add(FieldErrorKind::TooLong, path, BadValue::Omitted, detail);
     }
 
-    /// More items than allowed.
+    /// Adds an error for a list that has too many items.
     pub fn too_many(&mut self, path: &FieldPath, count: usize, items_max: usize) {
         let detail = format!("must have at most {}", counted(items_max, "item"));
         self.add(FieldErrorKind::TooMany, path, Value::from(count), detail);
     }
 
-    /// An error that is not the client's.
+    /// Adds an internal error, which is not the client's fault.
     pub fn internal(&mut self, path: &FieldPath, detail: impl Into<String>) {
         self.add(FieldErrorKind::Internal, path, BadValue::Omitted, detail);
     }
 
-    /// The sentence of all: `None` of none, one plain, several in brackets and each once.
+    /// Combines all errors into one message, or returns `None` if there are none. Several distinct
+    /// errors are listed in brackets.
     #[must_use]
     pub fn aggregate(&self) -> Option<String> {
         let more = self.is_full.then(|| "further errors are not shown".to_owned());
@@ -397,7 +404,8 @@ impl FieldErrors {
     }
 }
 
-/// Several texts as one, each once; none for none.
+/// Joins the distinct messages into one, in brackets if there are several. Returns `None` if there
+/// are none.
 pub fn aggregated(texts: impl IntoIterator<Item = String>) -> Option<String> {
     let mut seen = HashSet::new();
     let mut distinct: Vec<String> =

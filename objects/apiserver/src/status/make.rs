@@ -1,12 +1,12 @@
-//! The constructors of [`Status`]: one for each refusal, with Kubernetes' words.
+//! The constructors of [`Status`]: one for each kind of error, with Kubernetes' message.
 //!
-//! Invariant: a sentence that clients may compare is written here and nowhere else.
+//! Invariant: a message that clients may compare is written here and nowhere else.
 //!
-//! *Source*: apimachinery `pkg/api/errors`, and what kube-apiserver 1.37.0 answered.
+//! *Source*: apimachinery `pkg/api/errors`, and the responses of kube-apiserver 1.37.0.
 
 use super::{Cause, Details, FieldErrors, Reason, Status, quote::quoted};
 
-/// A resource or kind with its group, as messages name it: `deployments.apps`, `pods`.
+/// Formats a resource or kind with its group, as in error messages: `deployments.apps`, `pods`.
 #[must_use]
 pub fn qualified(group: &str, resource: &str) -> String {
     if group.is_empty() { resource.to_owned() } else { format!("{resource}.{group}") }
@@ -26,7 +26,7 @@ fn retry_after(seconds: u32) -> Option<Box<Details>> {
 }
 
 impl Status {
-    /// A refusal without details.
+    /// Returns an error without details.
     #[must_use]
     pub fn plain(code: u16, reason: Reason, message: impl Into<String>) -> Self {
         Self {
@@ -47,14 +47,14 @@ impl Status {
         Self { details: about(group, kind, name), ..Self::plain(code, reason, message) }
     }
 
-    /// 404: the object is not there.
+    /// Returns 404 for an object that does not exist.
     #[must_use]
     pub fn not_found(group: &str, resource: &str, name: &str) -> Self {
         let message = format!("{} {} not found", qualified(group, resource), quoted(name));
         Self::on((404, Reason::NotFound), (group, resource, name), message)
     }
 
-    /// 404 for a path that no resource serves, as the door says it.
+    /// Returns 404 for a path that no resource serves.
     #[must_use]
     pub fn no_such_path() -> Self {
         Self {
@@ -63,14 +63,14 @@ impl Status {
         }
     }
 
-    /// 409: an object of that name is there.
+    /// Returns 409 for an object whose name is already in use.
     #[must_use]
     pub fn already_exists(group: &str, resource: &str, name: &str) -> Self {
         let message = format!("{} {} already exists", qualified(group, resource), quoted(name));
         Self::on((409, Reason::AlreadyExists), (group, resource, name), message)
     }
 
-    /// 409: no free name was found for a `generateName`.
+    /// Returns 409 when no free name was found for a `generateName`.
     #[must_use]
     pub fn generate_name_conflict(group: &str, resource: &str, name: &str) -> Self {
         let message = format!(
@@ -84,7 +84,8 @@ impl Status {
         status
     }
 
-    /// 409: the object is not in the state the request asked for; `why` ends the sentence.
+    /// Returns 409 for an object that is not in the state that the request expects. `why` ends the
+    /// message.
     #[must_use]
     pub fn conflict(group: &str, resource: &str, name: &str, why: &str) -> Self {
         let message = format!(
@@ -95,7 +96,7 @@ impl Status {
         Self::on((409, Reason::Conflict), (group, resource, name), message)
     }
 
-    /// 409: the request's resourceVersion is not the object's.
+    /// Returns 409 for a request whose resourceVersion differs from the object's.
     #[must_use]
     pub fn modified(group: &str, resource: &str, name: &str) -> Self {
         let why = "the object has been modified; please apply your changes to the latest version \
@@ -103,7 +104,8 @@ impl Status {
         Self::conflict(group, resource, name, why)
     }
 
-    /// 422: validation found errors. `kind` is the kind's name, not the resource's.
+    /// Returns 422 for an object that failed validation. `kind` is the name of the kind, not of the
+    /// resource.
     #[must_use]
     pub fn invalid(group: &str, kind: &str, name: &str, errors: FieldErrors) -> Self {
         let head = format!("{} {} is invalid", qualified(group, kind), quoted(name));
@@ -123,19 +125,19 @@ impl Status {
         status
     }
 
-    /// 400: the request makes no sense.
+    /// Returns 400 for a malformed request.
     #[must_use]
     pub fn bad_request(message: impl std::fmt::Display) -> Self {
         Self::plain(400, Reason::BadRequest, message.to_string())
     }
 
-    /// 401: the client is not known. The sentence is the one the authentication filter writes.
+    /// Returns 401 for an unauthenticated client, with the message of the authentication filter.
     #[must_use]
     pub fn unauthorized() -> Self {
         Self::plain(401, Reason::Unauthorized, "Unauthorized")
     }
 
-    /// 403: not allowed; `why` ends the sentence.
+    /// Returns 403 for a request that is not allowed. `why` ends the message.
     #[must_use]
     pub fn forbidden(group: &str, resource: &str, name: &str, why: &str) -> Self {
         let message = match (resource, name) {
@@ -146,7 +148,7 @@ impl Status {
         Self::on((403, Reason::Forbidden), (group, resource, name), message)
     }
 
-    /// 405: the path is served, but not with this method.
+    /// Returns 405 for a path that is served, but not with this method.
     #[must_use]
     pub fn method_not_allowed() -> Self {
         Self {
@@ -159,7 +161,7 @@ impl Status {
         }
     }
 
-    /// 406: none of the answers the client accepts can be given.
+    /// Returns 406 when none of the media types that the client accepts is available.
     #[must_use]
     pub fn not_acceptable(accepted: &[&str]) -> Self {
         let message =
@@ -167,7 +169,7 @@ impl Status {
         Self::plain(406, Reason::NotAcceptable, message)
     }
 
-    /// 415: the body's media type is not read here.
+    /// Returns 415 for a body with an unsupported media type.
     #[must_use]
     pub fn unsupported_media_type(accepted: &[&str]) -> Self {
         let message = format!(
@@ -177,26 +179,26 @@ impl Status {
         Self::plain(415, Reason::UnsupportedMediaType, message)
     }
 
-    /// 413: the body or the object is too large.
+    /// Returns 413 for a body or object that is too large.
     #[must_use]
     pub fn too_large(why: &str) -> Self {
         let message = format!("Request entity too large: {why}");
         Self::plain(413, Reason::RequestEntityTooLarge, message)
     }
 
-    /// 410 Expired: what was asked for has been compacted away.
+    /// Returns 410 Expired for a revision that has been compacted.
     #[must_use]
     pub fn expired(message: impl Into<String>) -> Self {
         Self::plain(410, Reason::Expired, message)
     }
 
-    /// 410 Gone.
+    /// Returns 410 Gone.
     #[must_use]
     pub fn gone(message: impl Into<String>) -> Self {
         Self::plain(410, Reason::Gone, message)
     }
 
-    /// 504 with cause `ResourceVersionTooLarge`: a revision of the future was asked for.
+    /// Returns 504 with the cause `ResourceVersionTooLarge`, for a request for a future revision.
     #[must_use]
     pub fn too_large_resource_version(requested: u64, current: u64, retry_seconds: u32) -> Self {
         Self::timeout(
@@ -206,14 +208,14 @@ impl Status {
         .with_cause("ResourceVersionTooLarge", "Too large resource version", "")
     }
 
-    /// 504 Timeout; 0 seconds are left out.
+    /// Returns 504 Timeout. A retry delay of 0 seconds is omitted.
     #[must_use]
     pub fn timeout(message: &str, retry_seconds: u32) -> Self {
         let message = format!("Timeout: {message}");
         Self { details: retry_after(retry_seconds), ..Self::plain(504, Reason::Timeout, message) }
     }
 
-    /// 500 ServerTimeout: the operation could not be finished now.
+    /// Returns 500 ServerTimeout for an operation that could not be completed at this time.
     #[must_use]
     pub fn server_timeout(group: &str, resource: &str, operation: &str) -> Self {
         let message = format!(
@@ -224,7 +226,7 @@ impl Status {
         Self::on((500, Reason::ServerTimeout), (group, resource, operation), message)
     }
 
-    /// 429 with a time to wait; 0 seconds are left out.
+    /// Returns 429 with a retry delay. A delay of 0 seconds is omitted.
     #[must_use]
     pub fn too_many_requests(message: impl Into<String>, retry_seconds: u32) -> Self {
         Self {
@@ -233,22 +235,23 @@ impl Status {
         }
     }
 
-    /// 500: something of ours failed.
+    /// Returns 500 for an internal failure of the server.
     #[must_use]
     pub fn internal(why: impl std::fmt::Display) -> Self {
         let message = format!("Internal error occurred: {why}");
         Self::plain(500, Reason::InternalError, message).with_cause("", why.to_string(), "")
     }
 
-    /// 500 as an error without a type of its own is answered: the bare text, no reason.
+    /// Returns 500 with only a message and no reason, as for an untyped error.
     ///
-    /// *Source*: apiserver `responsewriters.ErrorToAPIStatus` for errors that are no API status.
+    /// *Source*: apiserver `responsewriters.ErrorToAPIStatus`, for errors that are not an API
+    /// status.
     #[must_use]
     pub fn unknown(message: impl std::fmt::Display) -> Self {
         Self::plain(500, Reason::Unknown, message.to_string())
     }
 
-    /// 503: not now.
+    /// Returns 503 for a service that is temporarily unavailable.
     #[must_use]
     pub fn unavailable(message: impl std::fmt::Display) -> Self {
         Self::plain(503, Reason::ServiceUnavailable, message.to_string())

@@ -1,7 +1,7 @@
 //! API errors: the v1 `Status` with Kubernetes' reasons, codes and messages.
 //!
-//! One type for every refusal, made by the constructors in `make` so that the words stand in one
-//! place, and written as JSON here. `field` collects what validation found. Must not know:
+//! Every API error has this one type. The constructors in `make` keep all messages in one place,
+//! and this module writes them as JSON. `field` collects validation errors. Must not know:
 //! resources, storage, HTTP beyond the status code.
 
 mod field;
@@ -40,7 +40,7 @@ impl UnregisteredKind {
     }
 }
 
-/// Why the API refuses, as a word that clients switch on.
+/// The machine-readable reason why the API rejected a request.
 ///
 /// *Source*: apimachinery `metav1.StatusReason`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -69,7 +69,7 @@ pub enum Reason {
 }
 
 impl Reason {
-    /// The word on the wire; empty for [`Reason::Unknown`].
+    /// Returns the reason as it appears in JSON; empty for [`Reason::Unknown`].
     #[must_use]
     pub fn word(self) -> &'static str {
         match self {
@@ -96,18 +96,19 @@ impl Reason {
     }
 }
 
-/// One cause among several: for validation, one per field.
+/// One cause of an API error. A validation error has one cause per field.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct Cause {
-    /// The word clients switch on (`FieldValueInvalid`, `NamespaceTerminating`); may be empty.
+    /// The machine-readable type of the cause (`FieldValueInvalid`, `NamespaceTerminating`). May be
+    /// empty.
     pub reason: String,
-    /// The sentence.
+    /// The human-readable description of the cause.
     pub message: String,
     /// The field's path, empty if none.
     pub field: String,
 }
 
-/// What a refusal is about.
+/// The details of an API error: the affected object and the causes.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct Details {
     /// The object's name, if one was named.
@@ -120,26 +121,27 @@ pub struct Details {
     pub uid: String,
     /// The causes, in the order found.
     pub causes: Vec<Cause>,
-    /// Seconds after which to try again; 0 is left out.
+    /// The number of seconds that the client should wait before it retries. Omitted if 0.
     pub retry_after_seconds: u32,
 }
 
-/// A refusal of the API: the error type of the whole server.
+/// An API error response. The whole server uses it as its error type.
 ///
 /// Invariant: `code` is an HTTP status of 4xx or 5xx.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Status {
     /// The HTTP status code.
     pub code: u16,
-    /// The word.
+    /// The machine-readable reason of the error.
     pub reason: Reason,
-    /// The reason of a refusal passed on from another server; empty if it equals `reason`.
+    /// The reason of an error forwarded from another server; empty if it equals `reason`.
     pub own_reason: String,
-    /// The sentence.
+    /// The human-readable error message.
     pub message: String,
-    /// What it is about. `Some` of an empty one is written as `{}`.
+    /// The affected object and the causes. Details that are present but empty are written as `{}`.
     pub details: Option<Box<Details>>,
-    /// `metadata.continue`: where a list that expired may go on inconsistently.
+    /// `metadata.continue`: the token with which an expired list can continue, at the cost of
+    /// consistency.
     pub continue_token: Option<String>,
 }
 
@@ -163,20 +165,20 @@ impl Status {
         self
     }
 
-    /// The same refusal with the token at which a list may go on.
+    /// Adds the token with which the client can continue an expired list.
     #[must_use]
     pub fn with_continue(mut self, token: impl Into<String>) -> Self {
         self.continue_token = Some(token.into());
         self
     }
 
-    /// Whether a cause with this word is among the details.
+    /// Returns whether the details contain a cause with this reason.
     #[must_use]
     pub fn has_cause(&self, reason: &str) -> bool {
         self.details.as_ref().is_some_and(|d| d.causes.iter().any(|c| c.reason == reason))
     }
 
-    /// Seconds for a `Retry-After` header, if the answer carries one.
+    /// Returns the seconds for the `Retry-After` header, if the response needs that header.
     #[must_use]
     pub fn retry_after_seconds(&self) -> Option<u32> {
         self.details.as_ref().map(|d| d.retry_after_seconds).filter(|s| *s > 0)

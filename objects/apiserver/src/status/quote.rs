@@ -4,7 +4,7 @@
 use serde_json::Value;
 pub use values::quote::quoted;
 
-/// A value as Go's `encoding/json` writes it: compact, with `<`, `>`, `&` escaped.
+/// Formats a value as Go's `encoding/json` does: compact, with `<`, `>`, `&` escaped.
 pub(crate) fn json_html(value: &Value) -> String {
     values::quote::html_safe(&value.to_string())
 }

@@ -1,4 +1,4 @@
-//! The words, against answers observed from kube-apiserver 1.37.0.
+//! Compares error messages with responses observed from kube-apiserver 1.37.0.
 
 use serde_json::{Value, json};
 

@@ -78,7 +78,7 @@ fn write(status: &WireStatus<'_>) -> Vec<u8> {
 }
 
 impl Status {
-    /// The JSON of the answer's body.
+    /// Serializes the error as the JSON body of a response.
     #[must_use]
     pub fn to_json(&self) -> Vec<u8> {
         write(&WireStatus {
@@ -97,8 +97,8 @@ impl Status {
     }
 }
 
-/// The JSON of a `Status` that reports success: of a delete (details, no code) or of a binding
-/// (code, no details).
+/// Serializes a `Status` that reports success, either for a delete (details, no code) or for a
+/// binding (code, no details).
 #[must_use]
 pub fn success(code: Option<u16>, details: Option<&Details>) -> Vec<u8> {
     write(&WireStatus {

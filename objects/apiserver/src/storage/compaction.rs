@@ -1,8 +1,8 @@
-//! Compaction by the API servers: every so often one of them forgets old history.
+//! Periodic compaction: in each round, one of the API servers discards the store's old history.
 //!
-//! Invariants: the record is kube-apiserver's own (`compact_rev_key`, outside the prefix; its
-//! version counts the rounds), so that ours and theirs take turns on one store; a revision is kept
-//! for at least one interval after it was the newest.
+//! Invariants: the servers coordinate through kube-apiserver's own record (`compact_rev_key`,
+//! outside the prefix; its version counts the rounds), so Engram and kube-apiserver can take turns
+//! on one store. A revision is kept for at least one interval after it was the newest.
 //!
 //! Must not know: the cache.
 
@@ -13,24 +13,24 @@ use tokio::sync::watch;
 
 use super::{Revision, Storage, StorageError};
 
-/// The key of the record, as kube-apiserver names it. Not under the prefix.
+/// The key of the compaction record, as kube-apiserver names it. It is outside the storage prefix.
 pub(super) const RECORD_KEY: &str = "compact_rev_key";
 
-/// What one API server knows of the rounds of compaction.
+/// The last compaction round that an API server knows of.
 ///
-/// *Source*: the storage layer of Kubernetes: the server that raises the record's version compacts
-/// to the revision it saw in the previous round; the others learn the new round.
+/// *Source*: the storage layer of Kubernetes: the server that increments the record's version
+/// compacts to the revision it saw in the previous round; the other servers learn the new round.
 #[derive(Debug, Default, Clone, Copy, PartialEq, Eq)]
 pub struct CompactionRound {
-    /// The record's version: how many rounds there were.
+    /// The version of the compaction record, which is the number of rounds so far.
     pub number: i64,
-    /// The store's revision at that round: what the next round compacts to.
+    /// The store's revision at that round. The next round compacts to this revision.
     pub revision: Revision,
-    /// How far history is known to be gone.
+    /// The revision up to which history is known to be compacted.
     pub compacted: Revision,
 }
 
-/// Takes part in the rounds until it is dropped.
+/// A background task that takes part in the compaction rounds until it is dropped.
 #[derive(Debug)]
 pub struct Compactor {
     task: tokio::task::JoinHandle<()>,
@@ -58,7 +58,7 @@ impl Compactor {
         Compactor { task, compacted }
     }
 
-    /// How far history is gone, as far as this server knows.
+    /// Returns a receiver of the latest compacted revision that this server knows of.
     #[must_use]
     pub fn compacted(&self) -> watch::Receiver<Revision> {
         self.compacted.clone()
@@ -79,7 +79,7 @@ async fn round(
     let is_restored = storage.current_revision().await? < known.revision;
     let known = if is_restored { CompactionRound::default() } else { known };
     let now = storage.compaction_round(known).await?;
-    // The record says `compacted`; the one that raised it has to keep that promise.
+    // The server that updated the record must compact to the revision that it recorded.
     let ours = now.number == known.number + 1 && now.compacted == known.revision;
     if ours && now.compacted != Revision::NONE {
         match storage.compact(now.compacted).await {
@@ -104,7 +104,7 @@ mod tests {
         storage.create("/a/x", "1".into(), None).await.expect("memory");
         let old = storage.current_revision().await.expect("memory");
         for server in &servers {
-            // Both learn of it, whichever compacted.
+            // Both servers learn of the compaction, whichever of them ran it.
             let mut compacted = server.compacted();
             let notified = compacted.wait_for(|compacted| *compacted > old);
             let notified = tokio::time::timeout(Duration::from_secs(10), notified).await;

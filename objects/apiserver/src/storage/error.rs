@@ -4,80 +4,82 @@
 
 use super::Revision;
 
-/// Whether a write that failed may have happened all the same.
+/// Whether a failed write may nevertheless have been applied.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum WriteCertainty {
     /// Nothing was written: trying again is safe.
     NotApplied,
-    /// The outcome is unknown: the caller has to look before it tries again.
+    /// The outcome is unknown: the caller must read the key before it retries the write.
     Unknown,
 }
 
 /// An error of the storage.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum StorageError {
-    /// No endpoint answered in time. Reads have been tried on all endpoints by then.
+    /// No endpoint responded in time. A read has been tried on all endpoints by then.
     #[error("the store is not available: {reason}")]
     Unavailable {
-        /// What the store or the connection said.
+        /// The error message of the store or the connection.
         reason: String,
-        /// What is known of a write; [`WriteCertainty::NotApplied`] for reads.
+        /// Whether a write may have been applied; [`WriteCertainty::NotApplied`] for reads.
         outcome: WriteCertainty,
     },
-    /// The revision that was asked for has been compacted away.
+    /// The requested revision has been compacted.
     #[error("the revision has been compacted (up to {compacted})")]
     Compacted {
-        /// How far the history is gone; [`Revision::NONE`] if the store did not say.
+        /// The revision up to which history is compacted; [`Revision::NONE`] if the store did not
+        /// report it.
         compacted: Revision,
     },
-    /// The revision that was asked for does not exist yet.
+    /// The requested revision does not exist yet.
     #[error("the revision is in the future")]
     FutureRevision,
-    /// The value is larger than the store takes.
+    /// The value exceeds the store's size limit.
     #[error("the store refuses the size: {reason}")]
     TooLarge {
-        /// The store's words.
+        /// The store's error message.
         reason: String,
     },
-    /// The store is at its space quota and takes no writes until it is compacted.
+    /// The store has reached its space quota and rejects writes until it is compacted.
     #[error("the store has no space left")]
     NoSpace,
-    /// The store takes no more requests for the moment; nothing was written.
+    /// The store is temporarily rejecting requests because of load; nothing was written.
     #[error("the store is overloaded: {reason}")]
     Overloaded {
-        /// The store's words.
+        /// The store's error message.
         reason: String,
     },
-    /// Stored values are sealed, and no key that is known opens them: where each is, and why not.
+    /// No known key decrypts some stored values. Holds the storage key and the reason for each
+    /// value.
     #[error("stored values cannot be decrypted: {0:?}")]
     Unreadable(Vec<(String, String)>),
-    /// A value must be sealed, and there is no key for it; nothing was written.
+    /// A value must be encrypted, but no encryption key is available; nothing was written.
     #[error("{reason}")]
     NoKey {
-        /// Why not.
+        /// The reason why no encryption key is available.
         reason: String,
     },
     /// A value could not be converted to another version; nothing was written.
     #[error("{0}")]
     Conversion(String),
-    /// A permanent refusal: no permission, or a bug of ours.
+    /// The store rejected the request permanently: a permission is missing, or Engram has a bug.
     #[error("the store refuses the request: {reason}")]
     Refused {
-        /// The store's words.
+        /// The store's error message.
         reason: String,
     },
 }
 
 impl StorageError {
-    /// How many unreadable values one error names.
+    /// The maximum number of undecryptable values that one error lists.
     pub(crate) const UNREADABLE_MAX: usize = 100;
 
-    /// A failure of a read, or of a write that was certainly not made.
+    /// Creates the error for a failed read, or for a write that was certainly not applied.
     pub(crate) fn unavailable(reason: impl Into<String>) -> Self {
         StorageError::Unavailable { reason: reason.into(), outcome: WriteCertainty::NotApplied }
     }
 
-    /// Whether the same request may be sent again without looking first.
+    /// Returns whether the request can be retried without first checking its outcome.
     #[must_use]
     pub fn may_retry(&self) -> bool {
         matches!(

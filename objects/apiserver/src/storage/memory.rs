@@ -1,7 +1,7 @@
-//! A storage in memory, for tests: the same semantics as etcd's, without any durability.
+//! An in-memory storage for tests, with etcd's semantics but without durability.
 //!
-//! Invariant: every write has a revision of its own, and the whole history since the last
-//! compaction is kept, as reads and watches at old revisions need it.
+//! Invariant: every write has its own revision, and the whole history since the last compaction is
+//! kept, because reads and watches at old revisions need it.
 //!
 //! Must not know: gRPC.
 
@@ -22,7 +22,7 @@ use super::{
     Revision, Storage, StorageError, StorageWatch, StoredValue, WatchFrom, WriteOutcome,
 };
 
-/// The most changes a watch is given at once.
+/// The maximum number of changes in one batch of a watch.
 const BATCH_MAX: usize = 1000;
 
 /// A storage in memory. Clones share it.
@@ -43,7 +43,7 @@ struct StorageState {
     revision: Revision,
     compacted: Revision,
     round: CompactionRound,
-    /// The versions of every key, oldest first; no value is a deletion.
+    /// The versions of every key, oldest first. A version without a value marks a deletion.
     keys: BTreeMap<String, Vec<KeyVersion>>,
     /// All changes since the compaction, in order.
     log: Vec<KeyChange>,
@@ -71,7 +71,7 @@ impl MemoryStorage {
         *self.shared.state.lock() = state;
     }
 
-    /// An empty storage, at revision 1 as a new etcd is.
+    /// Creates an empty storage at revision 1, like a new etcd.
     #[must_use]
     pub fn new() -> Self {
         let state = StorageState {
@@ -85,7 +85,8 @@ impl MemoryStorage {
         MemoryStorage { shared: Arc::new(SharedMemory { state: Mutex::new(state), newest }) }
     }
 
-    /// Writes if the key is at `expected`, where none means that it does not exist.
+    /// Writes the key if it is at revision `expected`. `Revision::NONE` means that the key must not
+    /// exist.
     fn write(&self, key: &str, expected: Revision, value: Option<Bytes>) -> WriteOutcome {
         let mut state = self.shared.state.lock();
         let current = state.read(key, state.revision);
@@ -100,7 +101,7 @@ impl MemoryStorage {
         WriteOutcome::Done { revision }
     }
 
-    /// Removes the key after its time, unless it was written again.
+    /// Deletes the key when its TTL expires, unless it was written again.
     fn expire(&self, key: &str, written: &WriteOutcome, ttl: Option<Duration>) {
         let (WriteOutcome::Done { revision }, Some(ttl)) = (written, ttl) else { return };
         let (storage, key, revision) = (self.clone(), key.to_owned(), *revision);
@@ -141,7 +142,7 @@ impl StorageState {
         revision
     }
 
-    /// The revision a read is meant for.
+    /// Resolves the revision of a read, and rejects future and compacted revisions.
     fn at(&self, revision: Revision) -> Result<Revision, StorageError> {
         if revision == Revision::NONE {
             Ok(self.revision)
@@ -165,7 +166,8 @@ impl StorageState {
         });
     }
 
-    /// The changes under a prefix from a revision on, and the revision after the last one seen.
+    /// Returns the changes under a prefix starting at `from`, and the revision at which to
+    /// continue.
     fn changes(
         &self,
         prefix: &str,
@@ -240,7 +242,8 @@ impl Storage for MemoryStorage {
     }
 
     async fn watch(&self, watch: WatchFrom<'_>) -> Result<StorageWatch, StorageError> {
-        // One request waits at most: the next answer serves all that were made before it.
+        // At most one progress request is queued, because the next response serves all earlier
+        // requests.
         let (ask, asked) = mpsc::channel(1);
         let watcher = LogCursor {
             shared: Arc::clone(&self.shared),
@@ -275,7 +278,7 @@ impl Storage for MemoryStorage {
         }
         state.compact(revision);
         drop(state);
-        // Watches that lie behind have to learn of it.
+        // Wake the watches, so that lagging watches notice the compaction.
         self.shared.newest.send_modify(|_| {});
         Ok(())
     }
@@ -286,7 +289,8 @@ impl Storage for MemoryStorage {
     ) -> Result<CompactionRound, StorageError> {
         let mut state = self.shared.state.lock();
         if state.round.number == known.number {
-            // As in etcd, where the record is a key like any other, the round is a write.
+            // A compaction round counts as a write, as in etcd, where the record is an ordinary
+            // key.
             state.revision = state.revision.next();
             state.round.number += 1;
             state.round.compacted = known.revision;
@@ -297,7 +301,7 @@ impl Storage for MemoryStorage {
     }
 }
 
-/// A watch's place in the log.
+/// The position of a watch in the change log.
 struct LogCursor {
     shared: Arc<SharedMemory>,
     newest: watch::Receiver<Revision>,
@@ -318,7 +322,8 @@ impl LogCursor {
                     changed.map_err(|_| StorageError::unavailable("the storage is gone"))?;
                 }
                 Some(()) = self.asked.recv() => {
-                    // Read first: what is reported as passed must have been delivered.
+                    // Read pending changes first: a progress report may only cover changes that
+                    // were delivered.
                     if let Some(batch) = self.read()? {
                         return Ok(batch);
                     }

@@ -1,13 +1,15 @@
-//! The storage the API server stands on: etcd's semantics, and no more than any etcd v3 offers.
+//! The API server's storage interface. It has etcd's semantics and needs only features that every
+//! etcd v3 offers.
 //!
 //! Invariants:
 //! - Keys are paths that begin with `/` and are relative to the prefix of the storage: an object of
 //!   `/registry/pods/default/web` is `/pods/default/web` here.
 //! - A write happens only when the key is still at the revision the caller names; nothing is
 //!   written blindly, and a write whose outcome is unknown is reported as such and never repeated.
-//! - A revision is the store's: one number space for all resources, shared by all API servers.
+//! - Revisions come from the store: one sequence for all resources, shared by all API servers.
 //! - A watch delivers every change from its first revision on, once, in order, or ends with an
 //!   error.
+//!
 //!
 //! Must not know: Kubernetes kinds, JSON, HTTP. Values are bytes.
 
@@ -36,19 +38,19 @@ pub use types::{
 };
 pub(crate) use write_progress::WriteProgress;
 
-/// What the API server asks of its storage.
+/// The operations that the API server needs from its storage.
 ///
-/// *Cancellation*: dropping the future of a read has no effect; dropping that of a write leaves it
-/// unknown whether it happened.
+/// *Cancellation*: dropping the future of a read has no effect; dropping the future of a write
+/// leaves its outcome unknown.
 #[async_trait]
 pub trait Storage: Send + Sync + 'static {
-    /// The newest state of a key, linearizable.
+    /// Returns the latest state of a key. The read is linearizable.
     async fn get(&self, key: &str) -> Result<KeyState, StorageError>;
 
-    /// Part of a key range in key order, all of it at one revision.
+    /// Returns one page of a key range in key order, read at a single revision.
     ///
-    /// *Errors*: [`StorageError::Compacted`] and [`StorageError::FutureRevision`] about the
-    /// revision that was asked for.
+    /// *Errors*: [`StorageError::Compacted`] or [`StorageError::FutureRevision`] if the requested
+    /// revision is not available.
     async fn page(&self, page: PageRequest<'_>) -> Result<PageAnswer, StorageError>;
 
     /// Returns the keys under a prefix at a revision, in order, each with the revision of its last
@@ -64,8 +66,8 @@ pub trait Storage: Send + Sync + 'static {
         Ok(all.items.into_iter().map(|stored| (stored.key, stored.revision)).collect())
     }
 
-    /// Writes a key that does not exist; with `ttl` the store removes it that long afterwards, or
-    /// a little later.
+    /// Creates a key that does not exist yet. With `ttl`, the store deletes the key after that
+    /// time, or a little later.
     async fn create(
         &self,
         key: &str,
@@ -86,7 +88,8 @@ pub trait Storage: Send + Sync + 'static {
     /// revision.
     async fn delete_if(&self, key: &str, expected: Revision) -> Result<WriteOutcome, StorageError>;
 
-    /// Whether the value of a key is to be written again, also when it stays the same.
+    /// Returns whether the stored value of a key must be rewritten even if an update does not
+    /// change it.
     async fn is_stale(&self, _key: &str) -> Result<bool, StorageError> {
         Ok(false)
     }
@@ -94,15 +97,15 @@ pub trait Storage: Send + Sync + 'static {
     /// Opens a watch of all keys under a prefix. See [`StorageWatch`].
     async fn watch(&self, watch: WatchFrom<'_>) -> Result<StorageWatch, StorageError>;
 
-    /// The newest revision, linearizable: no smaller than that of any write that was answered
-    /// before the call. Calls at the same time share one read.
+    /// Returns the latest revision. The read is linearizable: the result is at least the revision
+    /// of every write acknowledged before the call. Concurrent calls share one read.
     async fn current_revision(&self) -> Result<Revision, StorageError>;
 
-    /// Forgets the history below a revision.
+    /// Discards the history below a revision.
     async fn compact(&self, revision: Revision) -> Result<(), StorageError>;
 
-    /// Takes part in the agreement of all API servers of a store on who compacts next: see
-    /// [`CompactionRound`].
+    /// Takes part in the protocol by which the API servers of a store agree on which server
+    /// compacts next. See [`CompactionRound`].
     async fn compaction_round(
         &self,
         known: CompactionRound,

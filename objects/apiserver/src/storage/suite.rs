@@ -1,9 +1,9 @@
-//! What every storage must do: one suite, run over each implementation.
+//! The conformance suite that every storage implementation must pass.
 //!
-//! Every check works under its own folder. It requires only that no other client compacts the
-//! storage meanwhile.
+//! Every check works under its own key prefix. The suite requires only that no other client
+//! compacts the storage meanwhile.
 //!
-//! Must not know: which implementation it runs over.
+//! Must not know: which implementation it tests.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -18,10 +18,10 @@ use super::{
 /// The longest a watch may take to report a change.
 const PATIENCE: Duration = Duration::from_secs(10);
 
-/// Runs every check, one after the other.
+/// Runs all checks in sequence.
 ///
 /// # Panics
-/// When the storage does not do what it must.
+/// When the storage fails a check.
 pub async fn run(storage: Arc<dyn Storage>) {
     let storage = &*storage;
     a_key_is_created_once(storage).await;
@@ -177,7 +177,7 @@ async fn progress_follows_what_was_delivered(storage: &dyn Storage) {
     let end = tokio::time::Instant::now() + PATIENCE;
     loop {
         watching.request_progress();
-        // A watch that is still catching up does not answer: it is asked again.
+        // A watch that is still catching up ignores a progress request, so the request is repeated.
         let pause = Duration::from_millis(50);
         let Ok(batch) = tokio::time::timeout(pause, next_batch(&mut watching)).await else {
             assert!(tokio::time::Instant::now() < end, "no word of the progress");
@@ -220,7 +220,7 @@ async fn values_with_a_time_to_live_go_away(storage: &dyn Storage) {
 
 async fn api_servers_take_turns_compacting(storage: &dyn Storage) {
     let nothing = CompactionRound::default();
-    // Two servers that know nothing: at most one of them raises the record.
+    // Of two servers that know no earlier round, at most one advances the compaction record.
     let first = storage.compaction_round(nothing).await.expect("answered");
     let second = storage.compaction_round(nothing).await.expect("answered");
     assert!(first.number >= 1 && second.number == first.number, "{first:?} {second:?}");

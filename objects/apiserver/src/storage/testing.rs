@@ -1,4 +1,4 @@
-//! A storage that can be broken on purpose, for this room's tests.
+//! A storage with fault injection, for this crate's tests.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -15,20 +15,20 @@ use super::{
     StorageError, StorageWatch, WatchFrom, WriteCertainty, WriteOutcome,
 };
 
-/// The real outcome of a write whose answer is lost.
+/// The actual outcome of a write whose response is lost.
 #[derive(Debug, Clone, Copy)]
 pub(crate) enum LostWrite {
-    /// It is made.
+    /// The write is applied.
     Done,
-    /// It is not.
+    /// The write is not applied.
     NotDone,
 }
 
-/// A memory storage whose watches can be cut, refused and held back, and whose writes can be
-/// answered as unknown.
+/// An in-memory storage that can cut, reject and delay watches, and report writes as having an
+/// unknown outcome.
 pub(crate) struct Breakable {
     pub(crate) memory: MemoryStorage,
-    /// Raised to cut all open watches.
+    /// A counter that is incremented to cut all open watches.
     cut: watch::Sender<u64>,
     /// While set, no watch can be opened.
     refuse: watch::Sender<bool>,
@@ -72,12 +72,12 @@ impl Breakable {
         *self.lose.lock() = Some(lost);
     }
 
-    /// Makes a write, or does not, and answers it as it is to be answered.
+    /// Runs a write, injecting the pending fault if there is one.
     async fn write(
         &self,
         write: impl Future<Output = Result<WriteOutcome, StorageError>> + Send,
     ) -> Result<WriteOutcome, StorageError> {
-        // Others go on meanwhile, as while a real store writes.
+        // Yield so that other tasks run, as they do while a real store writes.
         tokio::task::yield_now().await;
         let lost = self.lose.lock().take();
         match lost {

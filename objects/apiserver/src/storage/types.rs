@@ -13,8 +13,8 @@ use super::StorageError;
 
 /// A revision of the store; as text, a `resourceVersion`.
 ///
-/// *Units*: counts writes of the whole store; 0 stands for "none" or "the newest", as said where
-/// it is used.
+/// *Units*: counts the writes of the whole store. 0 means "none" or "the latest", as documented at
+/// each use.
 #[derive(Debug, Default, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Revision(pub u64);
 
@@ -22,18 +22,18 @@ impl Revision {
     /// No revision.
     pub const NONE: Revision = Revision(0);
 
-    /// The following revision.
+    /// Returns the next revision.
     #[must_use]
     pub fn next(self) -> Revision {
         Revision(self.0.saturating_add(1))
     }
 
-    /// As etcd writes it.
+    /// Converts the revision to etcd's signed representation.
     pub(crate) fn signed(self) -> i64 {
         i64::try_from(self.0).unwrap_or(i64::MAX)
     }
 
-    /// As read from etcd, which has no negative revisions.
+    /// Converts from etcd's signed representation. etcd has no negative revisions.
     pub(crate) fn of(signed: i64) -> Revision {
         Revision(u64::try_from(signed).unwrap_or(0))
     }
@@ -58,7 +58,7 @@ impl FromStr for Revision {
 pub struct StoredValue {
     /// The key, relative to the storage's prefix.
     pub key: String,
-    /// The value. It may share a larger buffer: copy what is kept for long.
+    /// The value. It may share a larger buffer, so copy it before keeping it for long.
     pub value: Bytes,
     /// The revision of the last write: the object's `resourceVersion`.
     pub revision: Revision,
@@ -66,19 +66,19 @@ pub struct StoredValue {
     pub create_revision: Revision,
 }
 
-/// What every encrypted value begins with.
+/// The prefix of every encrypted value.
 const ENCRYPTED: &[u8] = b"k8s:enc:";
-/// What stands in the place of a value that no key opens, followed by the reason.
+/// The prefix of the placeholder for a value that no key decrypts. The reason follows the prefix.
 const UNDECRYPTABLE: &[u8] = b"k8s:enc:undecryptable:";
 
 impl StoredValue {
-    /// Returns what a page or a watch carries in place of a value that cannot be decrypted. It is
-    /// never stored.
+    /// Returns the placeholder that a page or a watch carries for a value that cannot be decrypted.
+    /// It is never stored.
     pub(crate) fn undecryptable(reason: &str) -> Bytes {
         [UNDECRYPTABLE, reason.as_bytes()].concat().into()
     }
 
-    /// Returns why the value is still encrypted, if it is.
+    /// Returns the reason why the value could not be decrypted, or `None` if it is plaintext.
     pub(crate) fn decryption_fault(&self) -> Option<String> {
         match self.value.strip_prefix(UNDECRYPTABLE) {
             Some(reason) => Some(String::from_utf8_lossy(reason).into_owned()),
@@ -100,11 +100,11 @@ pub struct KeyState {
 /// A range of keys to be read.
 #[derive(Debug, Clone, Copy)]
 pub struct PageRequest<'a> {
-    /// All keys that begin with this; ends with `/` where a folder is meant.
+    /// The prefix of the keys to read. It ends with `/` to select a directory.
     pub prefix: &'a str,
-    /// The first key, where reading goes on in the middle of the range; inclusive.
+    /// The first key to read (inclusive), when a read continues in the middle of the range.
     pub start: Option<&'a str>,
-    /// The most keys to answer; 0 for all.
+    /// The maximum number of keys to return; 0 for all.
     pub limit: usize,
     /// The revision to read at; [`Revision::NONE`] for the newest, linearizable.
     pub revision: Revision,
@@ -115,76 +115,76 @@ pub struct PageRequest<'a> {
 pub struct PageAnswer {
     /// The keys, in order.
     pub items: Vec<StoredValue>,
-    /// Whether the limit left some out.
+    /// Whether more keys remain beyond the limit.
     pub more: bool,
     /// How many keys the range has from the page's start to its end, page included.
     pub count: usize,
-    /// The revision that was read: the one asked for, or the newest.
+    /// The revision that was read: the requested revision, or the latest.
     pub revision: Revision,
 }
 
-/// How a write on a condition ended.
+/// The outcome of a conditional write.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum WriteOutcome {
-    /// It was done, at this revision.
+    /// The write was applied.
     Done {
         /// The revision of the write.
         revision: Revision,
     },
     /// The key was not as expected, and nothing was changed.
     Changed {
-        /// What the key is now, read in the same transaction; `None` if it does not exist.
+        /// The key's current value, read in the same transaction; `None` if the key does not exist.
         current: Option<StoredValue>,
-        /// The store's revision of that.
+        /// The store's revision when `current` was read.
         revision: Revision,
     },
 }
 
-/// Where a watch begins.
+/// The key prefix and the start revision of a watch.
 #[derive(Debug, Clone, Copy)]
 pub struct WatchFrom<'a> {
-    /// All keys that begin with this.
+    /// The prefix of the keys to watch.
     pub prefix: &'a str,
     /// The first revision delivered; inclusive.
     pub revision: Revision,
 }
 
-/// What happened to a key.
+/// The kind of change to a key.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum ChangeKind {
     /// The key was created.
     Created,
-    /// Its value was replaced.
+    /// The key's value was replaced.
     Replaced,
-    /// It was removed.
+    /// The key was deleted.
     Deleted,
 }
 
 /// One change of one key.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct KeyChange {
-    /// What happened.
+    /// Whether the key was created, replaced or deleted.
     pub kind: ChangeKind,
     /// The key, relative to the storage's prefix.
     pub key: String,
     /// The revision of the change, also of a deletion.
     pub revision: Revision,
-    /// The value after it; empty for a deletion.
+    /// The value after the change; empty for a deletion.
     pub value: Bytes,
-    /// The value before it; none for a creation, and where the store has forgotten it.
+    /// The value before the change; `None` for a creation, or if the store has compacted it.
     pub previous: Option<Bytes>,
 }
 
-/// Changes, or a progress notification.
+/// One message of a watch: a batch of changes, a progress notification, or both.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct ChangeBatch {
     /// Changes in the order of their revisions.
     pub changes: Vec<KeyChange>,
-    /// When given: everything up to and with this revision has been delivered.
+    /// If set, all changes up to and including this revision have been delivered.
     pub progress: Option<Revision>,
 }
 
-/// The batches of a watch, and how to ask for progress.
+/// The parts of a watch: its stream of batches, and the function that requests a progress report.
 pub type WatchingParts =
     (BoxStream<'static, Result<ChangeBatch, StorageError>>, Box<dyn Fn() + Send + Sync>);
 
@@ -201,7 +201,7 @@ pub struct StorageWatch {
 }
 
 impl StorageWatch {
-    /// Puts a watch together: its batches, and how to ask for progress.
+    /// Creates a watch from its stream of batches and a function that requests a progress report.
     pub fn new(
         batches: BoxStream<'static, Result<ChangeBatch, StorageError>>,
         request_progress: impl Fn() + Send + Sync + 'static,
@@ -209,33 +209,33 @@ impl StorageWatch {
         StorageWatch { batches, request_progress: Box::new(request_progress), tells_progress: true }
     }
 
-    /// The same watch, which is never asked how far it has come: the store is not right about it.
+    /// Disables progress requests on this watch, for a store whose progress reports are unreliable.
     #[must_use]
     pub fn without_progress(self) -> Self {
         StorageWatch { tells_progress: false, ..self }
     }
 
-    /// Whether it can be asked how far it has come.
+    /// Returns whether the watch supports progress requests.
     #[must_use]
     pub fn tells_progress(&self) -> bool {
         self.tells_progress
     }
 
-    /// The parts it was put together from.
+    /// Splits the watch into its stream of batches and its function for progress requests.
     #[must_use]
     pub fn into_parts(self) -> WatchingParts {
         (self.batches, self.request_progress)
     }
 
-    /// The next batch; `None` when the watch is over.
+    /// Returns the next batch, or `None` when the watch has ended.
     ///
     /// *Cancellation*: safe, nothing is lost.
     pub async fn next(&mut self) -> Option<Result<ChangeBatch, StorageError>> {
         self.batches.next().await
     }
 
-    /// Asks the store to report the watch's progress. The answer is a batch with `progress`. The
-    /// store does not answer while the watch is catching up, so ask again after a while.
+    /// Requests a progress report, which arrives as a batch with `progress`. The store ignores the
+    /// request while the watch is catching up, so repeat it after a while.
     pub fn request_progress(&self) {
         if self.tells_progress {
             (self.request_progress)();

@@ -1,9 +1,9 @@
-//! How long ago something was, the way people say it: "3m5s", "5d", "2y30d".
+//! Formats ages in kubectl's short form: "3m5s", "5d", "2y30d".
 
 use jiff::{SignedDuration, Timestamp};
 use serde_json::Value;
 
-/// The time since a stored timestamp; `<unknown>` for one that is absent or no timestamp.
+/// Formats the time since a stored timestamp; `<unknown>` if the timestamp is absent or invalid.
 pub(crate) fn since(timestamp: &Value, now: Timestamp) -> String {
     match read(timestamp) {
         Some(timestamp) => human(now.duration_since(timestamp)),
@@ -16,10 +16,10 @@ pub(crate) fn read(timestamp: &Value) -> Option<Timestamp> {
     values::time::parse_saturating(timestamp.as_str()?)
 }
 
-/// A duration with two or three significant figures.
+/// Formats a duration with two or three significant figures.
 ///
-/// *Shape*: up to two seconds in the future count as now, since clocks differ; all further in the
-/// future is `<invalid>`. Compat: the steps are those of kubectl's ages.
+/// *Shape*: up to two seconds in the future count as now, since clocks differ; anything further in
+/// the future is `<invalid>`. Compat: the units change at the same thresholds as in kubectl.
 pub fn human(duration: SignedDuration) -> String {
     const DAY: i64 = 24;
     const YEAR: i64 = 365 * DAY;

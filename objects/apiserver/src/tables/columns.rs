@@ -1,6 +1,6 @@
-//! The table columns of a kind.
+//! The types that describe the table columns of a kind.
 //!
-//! Must not know: which kind has which.
+//! Must not know: which kind has which columns.
 
 use std::cmp::Ordering;
 
@@ -15,21 +15,21 @@ pub type Cell = fn(&Value, Timestamp) -> Value;
 /// Finds the object of a list that is the default one.
 pub type DefaultOf = fn(&[&Value]) -> Option<usize>;
 
-/// One column.
+/// One column of the table that `kubectl get` prints.
 #[derive(Clone, Copy, Debug)]
 pub struct Column {
-    /// The header, as it is written (kubectl shows it in capitals).
+    /// The column header (kubectl shows it in capitals).
     pub name: &'static str,
-    /// `string`, `integer`, `boolean` or `date`. Compat: what it says and what the cells hold may
-    /// differ, as in kube-apiserver: numbers stand in columns of strings.
+    /// The declared type: `string`, `integer`, `boolean` or `date`. Compat: as in kube-apiserver,
+    /// the cells may not match it: some string columns hold numbers.
     pub kind: &'static str,
     /// `name` for the column that names the object, empty otherwise.
     pub format: &'static str,
     /// 0 for columns that are always shown, 1 for those of `-o wide`.
     pub priority: i32,
-    /// What the column says, for people.
+    /// The human-readable description of the column.
     pub description: &'static str,
-    /// Reads its cell.
+    /// The function that computes the column's cell for an object.
     pub cell: Cell,
 }
 
@@ -70,11 +70,11 @@ pub(crate) const NAME: Column =
     Column::string("Name", "The object's name, its own among its kind in its namespace.", name)
         .named();
 
-/// The time since the object was created.
+/// The column with the time since the object was created.
 pub(crate) const AGE: Column =
     Column::string("Age", "How long ago the object was created, by the server's clock.", age);
 
-/// The time when the object was created.
+/// The column with the object's creation time.
 pub(crate) const CREATED_AT: Column = Column {
     kind: "date",
     ..Column::string(
@@ -84,14 +84,15 @@ pub(crate) const CREATED_AT: Column = Column {
     )
 };
 
-/// How objects of one kind are shown.
+/// The table layout for the objects of one kind.
 #[derive(Clone, Copy, Debug)]
 pub struct Printer {
-    /// Its columns, in order.
+    /// The table's columns, in order.
     pub columns: &'static [Column],
-    /// Cells after those of the columns. Compat: kube-apiserver has a kind with one too many.
+    /// Extra cells that follow the cells of the columns. Compat: in kube-apiserver, one kind has
+    /// more cells than columns.
     pub extra_cells: &'static [Cell],
-    /// The order of a list's rows, where it is not the list's own.
+    /// The sort order of a list's rows, if it differs from the order of the list.
     pub order: Option<fn(&Value, &Value) -> Ordering>,
     /// Which object of a list has ` (default)` after its name.
     pub default_of: Option<DefaultOf>,
@@ -100,7 +101,7 @@ pub struct Printer {
 }
 
 impl Printer {
-    /// Name and time of creation, for kinds without columns of their own.
+    /// The printer for kinds without their own columns. It shows the name and the creation time.
     pub(crate) const CREATION: Self = Self::of(&[NAME, CREATED_AT]);
 
     pub(crate) const fn of(columns: &'static [Column]) -> Self {

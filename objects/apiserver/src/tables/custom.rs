@@ -1,4 +1,4 @@
-//! Columns of custom resources: data of their definition, each a path into the object.
+//! Table columns of custom resources. The CRD defines each column by a JSONPath into the object.
 
 use jiff::Timestamp;
 use schema::Value;
@@ -20,8 +20,8 @@ pub struct CustomColumn {
 }
 
 impl CustomColumn {
-    /// The columns of a version. Compat: all are those of a resource without any, if one path
-    /// cannot be read.
+    /// Parses the printer columns of a CRD version. Compat: if any path is invalid, the resource
+    /// gets the default columns, as if it defined none.
     #[must_use]
     pub fn all_of(columns: &[Value]) -> Vec<Self> {
         let read: Option<Vec<Self>> = columns.iter().map(Self::read).collect();
@@ -88,7 +88,7 @@ fn whole(value: &Value) -> Value {
     value.as_i64().or_else(cut).into()
 }
 
-/// A value as a text, as kubectl's templates print it.
+/// Formats a value as kubectl's templates print it.
 fn printed(value: &Value) -> String {
     match value {
         Value::String(text) => text.clone(),

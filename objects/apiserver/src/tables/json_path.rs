@@ -1,26 +1,26 @@
-//! Paths into an object, as the columns of custom resources name them: `.spec.parts[0].name`,
-//! `.status.conditions[?(@.type=="Ready")].status`.
+//! JSONPath expressions, as the printer columns of custom resources use them:
+//! `.spec.parts[0].name`, `.status.conditions[?(@.type=="Ready")].status`.
 //!
-//! *Source*: client-go's `util/jsonpath`, without templates. Invariant: a search visits each value
-//! of the object once at most for each step.
+//! *Source*: client-go's `util/jsonpath`, without templates. Invariant: each step of a search
+//! visits each value of the object at most once.
 
 use schema::Value;
 
-/// A path that was read.
+/// A parsed JSONPath expression.
 #[derive(Clone, Debug, PartialEq)]
 pub(crate) struct JsonPath(Vec<JsonPathStep>);
 
 #[derive(Clone, Debug, PartialEq)]
 enum JsonPathStep {
-    /// A member.
+    /// Selects a field of an object by name.
     Field(String),
-    /// An element; from the end, if negative.
+    /// Selects a list element by index. A negative index counts from the end.
     Index(i64),
-    /// Everything that stands here.
+    /// Selects all elements or fields of the current value (`*`).
     All,
-    /// Everything below, whatever its depth.
+    /// Selects the current value and all its descendants (`..`).
     Below,
-    /// The elements that fit.
+    /// Selects the list elements that match a condition.
     Filter { path: JsonPath, operator: Operator, value: Value },
 }
 
@@ -45,7 +45,7 @@ const OPERATORS: [(&str, Operator); 6] = [
 ];
 
 impl JsonPath {
-    /// `None` if the path is invalid.
+    /// Parses a JSONPath expression. Returns `None` if it is invalid.
     pub(crate) fn read(text: &str) -> Option<Self> {
         let mut steps = Vec::new();
         let mut rest = text.trim();
@@ -65,7 +65,7 @@ impl JsonPath {
         Some(Self(steps))
     }
 
-    /// The first value that it finds.
+    /// Returns the first value that the path selects in `object`.
     pub(crate) fn first<'a>(&self, object: &'a Value) -> Option<&'a Value> {
         self.all(object).into_iter().next()
     }
@@ -77,7 +77,7 @@ impl JsonPath {
     }
 }
 
-/// A member's name, up to the next step; a path may end in a dot.
+/// Parses a field name up to the next step. A path may end in a dot.
 fn field(rest: &str) -> (Option<JsonPathStep>, &str) {
     let mut is_escaped = false;
     let end = rest.find(|c| {
@@ -94,7 +94,7 @@ fn field(rest: &str) -> (Option<JsonPathStep>, &str) {
     (step, rest)
 }
 
-/// Where the bracket at the beginning is closed, quotes passed over.
+/// Returns the position of the bracket that closes the leading bracket, skipping quoted text.
 fn closing(text: &str) -> Option<usize> {
     let (mut depth, mut quote) = (0, None);
     for (at, c) in text.char_indices() {

@@ -1,8 +1,8 @@
-//! Objects as tables, the way `kubectl get` shows them, and as metadata alone.
+//! Converts objects to tables, as `kubectl get` shows them, and to metadata-only objects.
 //!
-//! Invariant: columns have the names, order, types, formats and priorities of kube-apiserver's; a
-//! row has one cell for every column. Cells are read from stored objects, which may lack anything:
-//! what is absent shows as it would for a zero value. Must not know: storage, HTTP.
+//! Invariant: columns have the same names, order, types, formats and priorities as in
+//! kube-apiserver; a row has one cell for every column. Cells are read from stored objects, which
+//! may lack any field: an absent field is shown like its zero value. Must not know: storage, HTTP.
 
 pub(crate) mod age;
 pub(crate) mod columns;
@@ -19,15 +19,15 @@ pub use columns::{Cell, Column, DefaultOf, Printer};
 pub use custom::CustomColumn;
 pub use partial::{partial_object, partial_object_list};
 
-/// What a row carries of its object.
+/// How much of its object a table row includes.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum IncludeObject {
-    /// Nothing.
+    /// The row does not include the object.
     None,
-    /// The metadata: the default.
+    /// The row includes the object's metadata. This is the default.
     #[default]
     Metadata,
-    /// All of it.
+    /// The row includes the whole object.
     Object,
 }
 
@@ -37,9 +37,9 @@ pub enum IncludeObject {
 pub struct InvalidIncludeObject(String);
 
 impl IncludeObject {
-    /// Reads the query parameter `includeObject`; the empty text means the default.
+    /// Parses the query parameter `includeObject`; an empty string means the default.
     ///
-    /// *Errors*: a bad request with this message.
+    /// *Errors*: the message for a Bad Request response.
     pub fn parse(text: &str) -> Result<Self, InvalidIncludeObject> {
         match text {
             "" | "Metadata" => Ok(Self::Metadata),
@@ -50,21 +50,21 @@ impl IncludeObject {
     }
 }
 
-/// Whether a table says what its columns are. In a watch only the first event's does.
+/// Whether a table includes its column definitions. In a watch, only the first event includes them.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Headers {
-    /// With `columnDefinitions`.
+    /// The table includes `columnDefinitions`.
     Shown,
-    /// With `columnDefinitions: null`.
+    /// The table has `columnDefinitions: null`.
     Hidden,
 }
 
-/// What says how objects are shown.
+/// The source of a table's columns.
 #[derive(Clone, Copy, Debug)]
 pub enum Columns<'a> {
-    /// Those of a built-in kind.
+    /// The columns of a built-in kind.
     OfKind(&'a Printer),
-    /// Those of a custom resource, behind the name.
+    /// The columns of a custom resource, which follow the name column.
     Custom(&'a [CustomColumn]),
 }
 
@@ -99,9 +99,9 @@ impl Columns<'_> {
     }
 }
 
-/// A `meta.k8s.io/v1` Table of the given objects.
+/// Builds a `meta.k8s.io/v1` Table of the given objects.
 ///
-/// `list_metadata` is the metadata of the list, or of the single object, of which the table keeps
+/// `list_metadata` is the metadata of the list, or of the single object. The table keeps its
 /// `resourceVersion`, `continue` and `remainingItemCount`.
 pub fn table<'a, 'columns>(
     columns: impl Into<Columns<'columns>>,
@@ -123,7 +123,7 @@ pub fn table<'a, 'columns>(
         Headers::Hidden => Value::Null,
     };
     let mut objects: Vec<&Value> = objects.into_iter().collect();
-    // A list's metadata has no name; a single object is neither ordered nor marked.
+    // A list's metadata has no name. Only lists are sorted and get the `(default)` mark.
     let is_list = list_metadata.get("name").is_none();
     let printer = match columns {
         Columns::OfKind(printer) => printer,
@@ -147,8 +147,8 @@ pub fn table<'a, 'columns>(
     })
 }
 
-/// Compat: a row has the metadata of the internal form, in which the counter of a DaemonSet's
-/// templates is a field and no annotation.
+/// Returns the metadata for a table row. Compat: kube-apiserver uses the internal type here, in
+/// which a DaemonSet's template generation is a field and not an annotation.
 fn metadata_of_row(object: &Value) -> Value {
     const COUNTER: &str = "deprecated.daemonset.template.generation";
     let mut partial = partial_object(object);

@@ -1,8 +1,8 @@
-//! Objects as metadata alone: `PartialObjectMetadata` and its list.
+//! Metadata-only views of objects: `PartialObjectMetadata` and its list.
 
 use serde_json::{Value, json};
 
-/// The metadata of an object.
+/// Converts an object to a `PartialObjectMetadata`.
 pub fn partial_object(object: &Value) -> Value {
     json!({
         "kind": "PartialObjectMetadata",
@@ -11,7 +11,7 @@ pub fn partial_object(object: &Value) -> Value {
     })
 }
 
-/// The metadata of the objects of a list, with the list's own.
+/// Builds a `PartialObjectMetadataList` from the objects and the list's own metadata.
 pub fn partial_object_list<'a>(
     objects: impl IntoIterator<Item = &'a Value>,
     list_metadata: &Value,
@@ -21,7 +21,7 @@ pub fn partial_object_list<'a>(
         "kind": "PartialObjectMetadataList",
         "apiVersion": "meta.k8s.io/v1",
         "metadata": list_metadata,
-        // Compat: Go's empty list, which no one filled.
+        // Compat: Go encodes an empty (nil) slice as `null`.
         "items": if items.is_empty() { Value::Null } else { items.into() },
     })
 }

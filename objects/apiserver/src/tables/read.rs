@@ -1,4 +1,4 @@
-//! Reading cells from stored objects: what is absent reads as its zero value.
+//! Helpers that read table cells from stored objects. An absent field reads as its zero value.
 
 use jiff::Timestamp;
 use serde_json::{Value, json};
@@ -7,12 +7,12 @@ use super::age::since;
 use crate::selector::LabelSelector;
 use crate::validation::field_check;
 
-/// How many ports, addresses or hosts stand in one cell.
+/// The maximum number of ports, addresses or hosts shown in one cell.
 pub(crate) const SHOWN_MAX: usize = 3;
 
 static NULL: Value = Value::Null;
 
-/// The value at a path of names with dots between them; `null` where there is none.
+/// Returns the value at a dotted path, or `null` if it is absent.
 pub(crate) fn at<'a>(object: &'a Value, path: &'static str) -> &'a Value {
     let mut value = object;
     for name in field_check::split(path) {
@@ -21,7 +21,7 @@ pub(crate) fn at<'a>(object: &'a Value, path: &'static str) -> &'a Value {
     value
 }
 
-/// The first of several paths that has a value.
+/// Returns the value at the first of `paths` that is set.
 pub(crate) fn first<'a>(object: &'a Value, paths: &[&'static str]) -> &'a Value {
     paths.iter().map(|path| at(object, path)).find(|value| !value.is_null()).unwrap_or(&NULL)
 }
@@ -30,12 +30,12 @@ pub(crate) fn text<'a>(object: &'a Value, path: &'static str) -> &'a str {
     at(object, path).as_str().unwrap_or_default()
 }
 
-/// The text at a path, or another where it is absent or empty.
+/// Returns the string at a path, or `otherwise` if it is absent or empty.
 pub(crate) fn text_or<'a>(object: &'a Value, path: &'static str, otherwise: &'a str) -> &'a str {
     Some(text(object, path)).filter(|text| !text.is_empty()).unwrap_or(otherwise)
 }
 
-/// The text at a path, or another where it is absent; the empty text is there.
+/// Returns the string at a path, or `otherwise` if it is absent. An empty string counts as present.
 pub(crate) fn present_or<'a>(object: &'a Value, path: &'static str, otherwise: &'a str) -> &'a str {
     at(object, path).as_str().unwrap_or(otherwise)
 }
@@ -52,7 +52,7 @@ pub(crate) fn items<'a>(object: &'a Value, path: &'static str) -> &'a [Value] {
     at(object, path).as_array().map_or(&[], Vec::as_slice)
 }
 
-/// How many elements or members there are.
+/// Returns the number of elements in the list or map at a path.
 pub(crate) fn count(object: &Value, path: &'static str) -> usize {
     match at(object, path) {
         Value::Array(items) => items.len(),
@@ -61,23 +61,24 @@ pub(crate) fn count(object: &Value, path: &'static str) -> usize {
     }
 }
 
-/// The texts of a list.
+/// Returns the strings of the list at a path.
 pub(crate) fn texts<'a>(object: &'a Value, path: &'static str) -> Vec<&'a str> {
     items(object, path).iter().filter_map(Value::as_str).collect()
 }
 
-/// The condition of a type.
+/// Returns the first condition of the given type.
 pub(crate) fn condition<'a>(conditions: &'a [Value], kind: &str) -> Option<&'a Value> {
     conditions.iter().find(|condition| text(condition, "type") == kind)
 }
 
-/// Whether the first condition of a type is true.
+/// Returns whether the object's first condition of the given type has the status `True`.
 pub(crate) fn holds(object: &Value, kind: &str) -> bool {
     condition(items(object, "status.conditions"), kind)
         .is_some_and(|condition| text(condition, "status") == "True")
 }
 
-/// A scalar as text: quantities and the two forms of `IntOrString`.
+/// Formats a string or number, such as a quantity or an `IntOrString`. Returns `otherwise` for
+/// other values.
 pub(crate) fn scalar_or(value: &Value, otherwise: &str) -> String {
     match value {
         Value::String(text) => text.clone(),
@@ -86,17 +87,17 @@ pub(crate) fn scalar_or(value: &Value, otherwise: &str) -> String {
     }
 }
 
-/// The name.
+/// Returns the cell with the object's name.
 pub(crate) fn name(object: &Value, _: Timestamp) -> Value {
     json!(text(object, "metadata.name"))
 }
 
-/// The time since creation.
+/// Returns the cell with the object's age.
 pub(crate) fn age(object: &Value, now: Timestamp) -> Value {
     json!(since(at(object, "metadata.creationTimestamp"), now))
 }
 
-/// The time of creation.
+/// Returns the cell with the object's creation time.
 pub(crate) fn created_at(object: &Value, _: Timestamp) -> Value {
     at(object, "metadata.creationTimestamp").clone()
 }
@@ -105,24 +106,24 @@ pub(crate) fn is_being_deleted(object: &Value) -> bool {
     !at(object, "metadata.deletionTimestamp").is_null()
 }
 
-/// One member of all containers of a pod template, with commas between them.
+/// Joins one field of all containers of a pod template with commas.
 pub(crate) fn of_containers(object: &Value, template: &'static str, member: &'static str) -> Value {
     let containers = items(at(object, template), "spec.containers");
     let members: Vec<_> = containers.iter().map(|container| text(container, member)).collect();
     json!(members.join(","))
 }
 
-/// Labels as `a=b,c=d`, or `<none>`.
+/// Formats labels as `a=b,c=d`, or `<none>`.
 pub(crate) fn labels(object: &Value, path: &'static str) -> String {
     let members = at(object, path).as_object().into_iter().flatten();
     let mut pairs: Vec<_> =
         members.map(|(name, value)| format!("{name}={}", value.as_str().unwrap_or(""))).collect();
-    // Compat: in the order of the whole pairs, not of the names.
+    // Compat: sort by the whole `key=value` pairs, not by the keys.
     pairs.sort();
     if pairs.is_empty() { "<none>".to_owned() } else { pairs.join(",") }
 }
 
-/// A label selector in its text form, `<none>` for the empty and the absent one.
+/// Formats a label selector; `<none>` if it is empty or absent.
 pub(crate) fn selector(object: &Value, path: &'static str) -> String {
     match LabelSelector::from_object(at(object, path)).map(|selector| selector.to_string()) {
         Err(_) => "<error>".to_owned(),
@@ -131,7 +132,7 @@ pub(crate) fn selector(object: &Value, path: &'static str) -> String {
     }
 }
 
-/// The first texts of a list, and how many more there are.
+/// Joins the first `shown_max` strings of a list and appends the number of omitted strings.
 pub(crate) fn with_more(list: &[String], shown_max: usize, separator: &str) -> String {
     match list.get(..shown_max) {
         Some(shown) if list.len() > shown_max => {

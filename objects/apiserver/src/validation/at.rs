@@ -18,16 +18,16 @@ static NULL: Value = Value::Null;
 
 #[derive(Clone, Copy)]
 enum FieldStep<'a> {
-    /// A field, or several joined by dots.
+    /// A field name, or several field names joined by dots.
     Field(&'a str),
     Index(usize),
     Key(&'a str),
 }
 
-/// One place, chained to the places above it by reference.
+/// A cursor at one field of an object, linked by reference to its parent.
 #[derive(Clone, Copy)]
 pub(crate) struct At<'p, 'v> {
-    /// What stands there; null when nothing does.
+    /// The value of the field; null if it is absent.
     pub(crate) value: &'v Value,
     above: Option<&'p At<'p, 'v>>,
     step: FieldStep<'p>,
@@ -35,7 +35,7 @@ pub(crate) struct At<'p, 'v> {
 }
 
 impl<'p, 'v> At<'p, 'v> {
-    /// The whole object.
+    /// Returns a cursor at the root of an object.
     pub(crate) fn root(value: &'v Value) -> Self {
         At { value, above: None, step: FieldStep::Field(""), check: FieldCheck::BUILT_IN }
     }
@@ -51,7 +51,7 @@ impl<'p, 'v> At<'p, 'v> {
         At { check: FieldCheck::NONE, ..Self::root(value) }
     }
 
-    /// The place of a field, or of a field of a field (`"spec.template"`).
+    /// Returns a cursor at a field, which may be nested (`"spec.template"`).
     #[track_caller]
     pub(crate) fn at<'b>(&'b self, fields: &'static str) -> At<'b, 'v> {
         let (value, check) = (reach(self.value, fields), self.check.field(fields));
@@ -65,19 +65,19 @@ impl<'p, 'v> At<'p, 'v> {
         At { value: &NULL, above: Some(self), step, check: FieldCheck::BUILT_IN }
     }
 
-    /// An element of a list, or the place where it would stand.
+    /// Returns a cursor at a list element, which need not exist.
     pub(crate) fn index<'b>(&'b self, index: usize) -> At<'b, 'v> {
         let value = self.value.get(index).unwrap_or(&NULL);
         At { value, above: Some(self), step: FieldStep::Index(index), check: self.check.element() }
     }
 
-    /// An entry of a map, shown in brackets.
+    /// Returns a cursor at a map entry. The path shows its key in brackets.
     pub(crate) fn key<'b>(&'b self, key: &'b str) -> At<'b, 'v> {
         let value = self.value.get(key).unwrap_or(&NULL);
         At { value, above: Some(self), step: FieldStep::Key(key), check: self.check.element() }
     }
 
-    /// The same path with another value, for what is computed.
+    /// Returns a cursor with the same path and another value, for validating a computed value.
     pub(crate) fn with<'b>(&self, value: &'b Value) -> At<'p, 'b>
     where
         'v: 'b,
@@ -90,12 +90,12 @@ impl<'p, 'v> At<'p, 'v> {
         self.with(self.value)
     }
 
-    /// The elements of the list here; none when it is absent.
+    /// Iterates over the elements of this list. An absent list has none.
     pub(crate) fn items<'b>(&'b self) -> impl Iterator<Item = At<'b, 'v>> {
         (0..self.len()).map(|index| self.index(index))
     }
 
-    /// The entries of the map here; none when it is absent.
+    /// Iterates over the entries of this map. An absent map has none.
     pub(crate) fn entries<'b>(
         &'b self,
     ) -> impl Iterator<Item = (&'v str, At<'b, 'v>)> + use<'b, 'p, 'v> {
@@ -113,7 +113,7 @@ impl<'p, 'v> At<'p, 'v> {
         })
     }
 
-    /// How many elements or entries stand here.
+    /// Returns the number of elements in this list or map.
     pub(crate) fn len(&self) -> usize {
         match self.value {
             Value::Array(list) => list.len(),
@@ -122,12 +122,12 @@ impl<'p, 'v> At<'p, 'v> {
         }
     }
 
-    /// Whether something stands here.
+    /// Returns whether the value is present and not null.
     pub(crate) fn is_set(&self) -> bool {
         !self.value.is_null()
     }
 
-    /// Whether what stands here is a zero value: absent, "", 0, false, or an empty list or map.
+    /// Returns whether the value is a zero value: absent, "", 0, false, or an empty list or map.
     pub(crate) fn is_empty(&self) -> bool {
         match self.value {
             Value::Null | Value::Bool(false) => true,
@@ -138,46 +138,46 @@ impl<'p, 'v> At<'p, 'v> {
         }
     }
 
-    /// The text here, or "".
+    /// Returns the value as a string, or "".
     pub(crate) fn text(&self) -> &'v str {
         self.value.as_str().unwrap_or("")
     }
 
-    /// The integer here, or 0.
+    /// Returns the value as an integer, or 0.
     pub(crate) fn int(&self) -> i64 {
         self.value.as_i64().unwrap_or(0)
     }
 
-    /// The boolean here, or false.
+    /// Returns the value as a boolean, or false.
     pub(crate) fn flag(&self) -> bool {
         self.value.as_bool().unwrap_or(false)
     }
 
-    /// The text of a field, or "".
+    /// Returns the string in a child field, or "".
     #[track_caller]
     pub(crate) fn text_of(&self, fields: &'static str) -> &'v str {
         self.at(fields).text()
     }
 
-    /// Returns the texts that the elements of the list here have in a field.
+    /// Returns the set of strings that the elements of this list have in the given field.
     #[track_caller]
     pub(crate) fn texts_of(&self, fields: &'static str) -> HashSet<&'v str> {
         self.items().map(|item| item.text_of(fields)).collect()
     }
 
-    /// Indexes the elements of the list here by `name`. Of equal names, the first counts.
+    /// Indexes the elements of this list by `name`. If names repeat, the first element wins.
     pub(crate) fn by_name<'b>(&'b self) -> HashMap<&'v str, At<'b, 'v>> {
         let last_first = (0..self.len()).rev().map(|index| self.index(index));
         last_first.map(|item| (item.text_of("name"), item)).collect()
     }
 
-    /// Whether a field is there.
+    /// Returns whether a child field is present and not null.
     #[track_caller]
     pub(crate) fn has(&self, fields: &'static str) -> bool {
         self.at(fields).is_set()
     }
 
-    /// The path as Kubernetes writes it: `spec.containers[0].name`, `metadata.labels[a/b]`.
+    /// Formats the path as Kubernetes does: `spec.containers[0].name`, `metadata.labels[a/b]`.
     pub(crate) fn path(&self) -> String {
         let mut text = String::new();
         self.write_path(&mut text);
@@ -201,7 +201,7 @@ impl<'p, 'v> At<'p, 'v> {
     }
 }
 
-/// What can be said of a place.
+/// Methods that report a validation error at the cursor's path.
 impl At<'_, '_> {
     fn report(
         &self,
@@ -217,17 +217,17 @@ impl At<'_, '_> {
         }
     }
 
-    /// Something must stand here.
+    /// Reports that this field is required.
     pub(crate) fn required(&self, errors: &mut FieldErrors, detail: impl Into<String>) {
         self.report(errors, FieldErrorKind::Required, BadValue::Omitted, detail);
     }
 
-    /// The value here is not allowed.
+    /// Reports that the value of this field is invalid.
     pub(crate) fn invalid(&self, errors: &mut FieldErrors, detail: impl Into<String>) {
         self.invalid_as(errors, self.value, detail);
     }
 
-    /// The same, with the value that is shown.
+    /// Reports an invalid value, with the given value in the error message.
     pub(crate) fn invalid_as(
         &self,
         errors: &mut FieldErrors,
@@ -243,7 +243,7 @@ impl At<'_, '_> {
         self.not_supported_as(errors, shown, allowed);
     }
 
-    /// The same, with the value that is shown.
+    /// Reports an unsupported value, with the given value in the error message.
     pub(crate) fn not_supported_as(
         &self,
         errors: &mut FieldErrors,
@@ -256,17 +256,17 @@ impl At<'_, '_> {
         self.report(errors, FieldErrorKind::NotSupported, shown, detail);
     }
 
-    /// Another place has this value already.
+    /// Reports that the value duplicates another entry.
     pub(crate) fn duplicate(&self, errors: &mut FieldErrors) {
         self.duplicate_as(errors, self.value);
     }
 
-    /// The same, with the value that is shown.
+    /// Reports a duplicate, with the given value in the error message.
     pub(crate) fn duplicate_as(&self, errors: &mut FieldErrors, shown: impl Into<BadValue>) {
         self.report(errors, FieldErrorKind::Duplicate, shown, "");
     }
 
-    /// The same, with more words.
+    /// Reports a duplicate, with the given value and a detail in the error message.
     pub(crate) fn duplicate_because(
         &self,
         errors: &mut FieldErrors,
@@ -276,12 +276,13 @@ impl At<'_, '_> {
         self.report(errors, FieldErrorKind::Duplicate, shown, detail);
     }
 
-    /// The value names nothing.
+    /// Reports that the value refers to something that does not exist.
     pub(crate) fn not_found(&self, errors: &mut FieldErrors) {
         self.report(errors, FieldErrorKind::NotFound, self.value, "");
     }
 
-    /// The same, with the value that is shown and more words.
+    /// Reports a reference that was not found, with the given value and a detail in the error
+    /// message.
     pub(crate) fn not_found_as(
         &self,
         errors: &mut FieldErrors,
@@ -291,18 +292,18 @@ impl At<'_, '_> {
         self.report(errors, FieldErrorKind::NotFound, shown, detail);
     }
 
-    /// Nothing may stand here, or not this.
+    /// Reports that this field, or its value, is forbidden.
     pub(crate) fn forbidden(&self, errors: &mut FieldErrors, detail: impl Into<String>) {
         self.report(errors, FieldErrorKind::Forbidden, BadValue::Omitted, detail);
     }
 
-    /// *Units*: bytes.
+    /// Reports that the value is too long. *Units*: bytes.
     pub(crate) fn too_long(&self, errors: &mut FieldErrors, bytes_max: usize) {
         let detail = format!("may not be more than {bytes_max} bytes");
         self.report(errors, FieldErrorKind::TooLong, BadValue::Omitted, detail);
     }
 
-    /// More items than `items_max` stand here.
+    /// Reports that this list or map has more than `items_max` items.
     pub(crate) fn too_many(&self, errors: &mut FieldErrors, items_max: usize) {
         let plural = if items_max == 1 { "" } else { "s" };
         let detail = format!("must have at most {items_max} item{plural}");

@@ -1,6 +1,7 @@
-//! The checks that many kinds share: required, formats, ranges, enumerations, what may not change.
+//! Validation checks that many kinds share: required fields, formats, ranges, enumerations and
+//! immutability.
 //!
-//! Each looks at one place and adds what is wrong there. Must not know: any kind.
+//! Each check inspects one field and appends its errors. Must not know: any kind.
 
 use std::collections::HashSet;
 
@@ -14,28 +15,28 @@ pub(crate) const NEGATIVE: &str = "must be greater than or equal to 0";
 
 pub(crate) const IMMUTABLE: &str = "field is immutable";
 
-/// The text here, if any, has the form.
+/// Checks that a string has the given format. An absent field is checked as the empty string.
 pub(crate) fn format(at: &At, errors: &mut FieldErrors, rule: Format) {
     for fault in rule(at.text()) {
         at.invalid_as(errors, at.text(), fault);
     }
 }
 
-/// The text here is given and has the form.
+/// Checks that a string is set and has the given format.
 pub(crate) fn required_format(at: &At, errors: &mut FieldErrors, rule: Format) {
     if required(at, errors) {
         format(at, errors, rule);
     }
 }
 
-/// The text here has the form unless it is absent.
+/// Checks that a string has the given format, unless it is absent or empty.
 pub(crate) fn optional_format(at: &At, errors: &mut FieldErrors, rule: Format) {
     if !at.is_empty() {
         format(at, errors, rule);
     }
 }
 
-/// Something other than a zero value stands here.
+/// Checks that a field is set to a non-zero value, and returns whether it is.
 pub(crate) fn required(at: &At, errors: &mut FieldErrors) -> bool {
     if at.is_empty() {
         at.required(errors, "");
@@ -43,54 +44,54 @@ pub(crate) fn required(at: &At, errors: &mut FieldErrors) -> bool {
     !at.is_empty()
 }
 
-/// The text here is one of those; absence counts as the empty text.
+/// Checks that a string is in `allowed`. An absent field counts as the empty string.
 pub(crate) fn one_of(at: &At, errors: &mut FieldErrors, allowed: &[&str]) {
     if !allowed.contains(&at.text()) {
         at.not_supported(errors, allowed);
     }
 }
 
-/// The text here is one of those, or absent.
+/// Checks that a string is in `allowed`, unless it is absent or empty.
 pub(crate) fn optional_one_of(at: &At, errors: &mut FieldErrors, allowed: &[&str]) {
     if !at.is_empty() {
         one_of(at, errors, allowed);
     }
 }
 
-/// The text here is given and one of those.
+/// Checks that a string is set and is in `allowed`.
 pub(crate) fn required_one_of(at: &At, errors: &mut FieldErrors, allowed: &[&str]) {
     if required(at, errors) {
         one_of(at, errors, allowed);
     }
 }
 
-/// The number here is not negative.
+/// Checks that a number is not negative.
 pub(crate) fn non_negative(at: &At, errors: &mut FieldErrors) {
     if at.int() < 0 {
         at.invalid(errors, NEGATIVE);
     }
 }
 
-/// The number here is greater than zero.
+/// Checks that a number is greater than zero.
 pub(crate) fn positive(at: &At, errors: &mut FieldErrors) {
     if at.int() <= 0 {
         at.invalid_as(errors, at.int(), "must be greater than zero");
     }
 }
 
-/// The number here lies between the two, both included; absence counts as 0.
+/// Checks that a number is between `min` and `max`, inclusive. An absent field counts as 0.
 pub(crate) fn in_range(at: &At, errors: &mut FieldErrors, min: i64, max: i64) {
     if !(min..=max).contains(&at.int()) {
         at.invalid_as(errors, at.int(), format!("must be between {min} and {max}, inclusive"));
     }
 }
 
-/// The number of a port.
+/// Checks that a number is a valid port.
 pub(crate) fn port_number(at: &At, errors: &mut FieldErrors) {
     in_range(at, errors, 1, 65535);
 }
 
-/// A port by number or by name.
+/// Checks that a value is a valid port number or port name.
 pub(crate) fn port_number_or_name(at: &At, errors: &mut FieldErrors) {
     if at.value.is_string() {
         format(at, errors, formats::port_name);
@@ -99,30 +100,31 @@ pub(crate) fn port_number_or_name(at: &At, errors: &mut FieldErrors) {
     }
 }
 
-/// Nothing has changed here.
+/// Checks that an update does not change the field.
 pub(crate) fn immutable(new: &At, old: &At, errors: &mut FieldErrors) {
     if new.value != old.value {
         new.invalid(errors, IMMUTABLE);
     }
 }
 
-/// The text here has not changed; an absent one is shown as the empty text that it is in Go.
+/// Checks that an update does not change a string. The error shows an absent value as the empty
+/// string, as Go does.
 pub(crate) fn immutable_text(new: &At, old: &At, errors: &mut FieldErrors) {
     if new.value != old.value {
         new.invalid_as(errors, new.text(), IMMUTABLE);
     }
 }
 
-/// Nothing has changed here; what it would become is not shown.
+/// Checks that an update does not change the field, without showing the new value in the error.
 ///
-/// Compat: kinds whose rules Kubernetes generates show null.
+/// Compat: kinds whose validation Kubernetes generates show null.
 pub(crate) fn immutable_unshown(new: &At, old: &At, errors: &mut FieldErrors) {
     if new.value != old.value {
         new.invalid_as(errors, Value::Null, IMMUTABLE);
     }
 }
 
-/// No two of the texts are equal; `report` gets the index of each later one.
+/// Checks that the non-empty strings are unique. Calls `report` with the index of each repetition.
 pub(crate) fn unique<'v>(
     texts: impl Iterator<Item = &'v str>,
     errors: &mut FieldErrors,
@@ -136,7 +138,7 @@ pub(crate) fn unique<'v>(
     }
 }
 
-/// Labels: every key and every value has its form; what is wrong is said of the whole map.
+/// Checks the format of every label key and value. Errors are reported on the whole map.
 pub(crate) fn labels(at: &At, errors: &mut FieldErrors) {
     for (key, value) in at.entries() {
         for fault in formats::qualified_name(key) {
@@ -148,7 +150,8 @@ pub(crate) fn labels(at: &At, errors: &mut FieldErrors) {
     }
 }
 
-/// Compat: a selector is shown in the order of its fields in Go.
+/// Formats a label selector for an error message. Compat: the fields are in the order of the Go
+/// struct.
 pub(crate) fn selector_shown(selector: &At) -> BadValue {
     let fields = ["matchLabels", "matchExpressions"].into_iter().filter(|name| selector.has(name));
     let fields: Vec<String> =
@@ -156,7 +159,7 @@ pub(crate) fn selector_shown(selector: &At) -> BadValue {
     BadValue::Raw(format!("{{{}}}", fields.join(",")))
 }
 
-/// A label selector.
+/// Validates a label selector.
 pub(crate) fn label_selector(at: &At, errors: &mut FieldErrors) {
     labels(&at.at("matchLabels"), errors);
     for expression in at.at("matchExpressions").items() {

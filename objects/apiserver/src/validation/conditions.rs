@@ -1,4 +1,5 @@
-//! Conditions of the common form (`meta/v1.Condition`), where Kubernetes holds them to it.
+//! Validates standard conditions (`meta/v1.Condition`), for the kinds where Kubernetes enforces
+//! that form.
 //!
 //! *Source*: `ValidateConditions` of apimachinery.
 
@@ -10,12 +11,12 @@ use super::at::At;
 use super::checks;
 use crate::status::FieldErrors;
 
-/// *Units*: bytes.
+/// The maximum length of a condition's reason. *Units*: bytes.
 const REASON_MAX: usize = 1024;
-/// *Units*: bytes.
+/// The maximum length of a condition's message. *Units*: bytes.
 const MESSAGE_MAX: usize = 32 * 1024;
 
-/// Each type once, and each condition whole.
+/// Validates each condition of a list, and checks that no type repeats.
 pub(crate) fn conditions(list: &At, errors: &mut FieldErrors) {
     let mut seen = HashSet::new();
     for condition in list.items() {
@@ -53,7 +54,7 @@ fn condition(condition: &At, errors: &mut FieldErrors) {
     }
 }
 
-/// What a reason looks like.
+/// Checks the format of a condition's reason.
 fn reason(text: &str) -> formats::Faults {
     let bytes = text.as_bytes();
     let may_end = |byte: &u8| byte.is_ascii_alphanumeric() || *byte == b'_';

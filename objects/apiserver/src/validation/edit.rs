@@ -1,7 +1,8 @@
-//! Small edits of object trees, for defaults and for what a write may not touch.
+//! Small edits of JSON objects, used to set defaults and to restore fields that a write may not
+//! change.
 //!
-//! Invariant: a tree of an unexpected shape is left as it is, never a panic: what is wrong with it
-//! is for validation to say. Must not know: any kind.
+//! Invariant: a value of an unexpected shape is left unchanged and never causes a panic; validation
+//! reports it. Must not know: any kind.
 
 use schema::Value;
 use serde_json::{Map, json};
@@ -35,7 +36,7 @@ pub(crate) fn set(object: &mut Value, field: &str, value: impl Into<Value>) {
     }
 }
 
-/// Sets a field to what it is in another object; removes it when it is absent there.
+/// Copies a field from `old`, or removes the field if `old` does not have it.
 pub(crate) fn take_from(object: &mut Value, old: &Value, field: &str) {
     match (object, old.get(field)) {
         (Value::Object(map), Some(value)) => {
@@ -55,7 +56,7 @@ pub(crate) fn remove(object: &mut Value, field: &str) {
     }
 }
 
-/// Whether a field is absent, null, "", 0, false, or an empty list.
+/// Returns whether a field is absent, null, "", 0, false, or an empty list.
 pub(crate) fn is_zero(value: Option<&Value>) -> bool {
     match value {
         None | Some(Value::Null | Value::Bool(false)) => true,
@@ -66,12 +67,13 @@ pub(crate) fn is_zero(value: Option<&Value>) -> bool {
     }
 }
 
-/// The value at fields joined by dots, if it is there.
+/// Returns the value at a dotted path, if it exists.
 pub(crate) fn find<'v>(object: &'v mut Value, fields: &'static str) -> Option<&'v mut Value> {
     field_check::split(fields).try_fold(object, |at, field| at.get_mut(field))
 }
 
-/// The object at a field, made when it is absent. `None` when something else stands in the way.
+/// Returns the object in a field, creating it if it is absent. Returns `None` if the field or its
+/// parent is not an object.
 pub(crate) fn make<'v>(object: &'v mut Value, field: &str) -> Option<&'v mut Value> {
     let map = object.as_object_mut()?;
     let there = map.entry(field).or_insert(Value::Null);
@@ -81,14 +83,14 @@ pub(crate) fn make<'v>(object: &'v mut Value, field: &str) -> Option<&'v mut Val
     there.is_object().then_some(there)
 }
 
-/// Does something with every element of the list at fields joined by dots.
+/// Applies `edit` to every element of the list at a dotted path.
 pub(crate) fn each(object: &mut Value, fields: &'static str, edit: impl FnMut(&mut Value)) {
     if let Some(Value::Array(list)) = find(object, fields) {
         list.iter_mut().for_each(edit);
     }
 }
 
-/// Does something with the value at fields joined by dots, if it is there.
+/// Applies `edit` to the value at a dotted path, if it is set.
 pub(crate) fn with(object: &mut Value, fields: &'static str, edit: impl FnOnce(&mut Value)) {
     if let Some(value) = find(object, fields)
         && !value.is_null()
@@ -97,13 +99,13 @@ pub(crate) fn with(object: &mut Value, fields: &'static str, edit: impl FnOnce(&
     }
 }
 
-/// The text at fields joined by dots, or "".
+/// Returns the string at a dotted path, or "".
 pub(crate) fn text<'v>(object: &'v Value, fields: &'static str) -> &'v str {
     let found = field_check::split(fields).try_fold(object, |at, field| at.get(field));
     found.and_then(Value::as_str).unwrap_or("")
 }
 
-/// Keeps the labels that the object had: its status subresource does not change them.
+/// Restores the old object's labels, which an update of the status subresource must not change.
 pub(crate) fn keep_labels(new: &mut Value, old: &Value) {
     if let (Some(metadata), Some(was)) = (new.get_mut("metadata"), old.get("metadata")) {
         take_from(metadata, was, "labels");

@@ -1,4 +1,4 @@
-//! IP addresses and networks, as fields write them.
+//! Parses and validates IP addresses and CIDRs in API fields.
 
 use std::net::{IpAddr, Ipv4Addr};
 
@@ -11,14 +11,14 @@ const NOT_AN_ADDRESS: &str = "must be a valid IP address, (e.g. 10.9.8.7 or 2001
 
 const NOT_A_NETWORK: &str = "must be a valid CIDR value, (e.g. 10.9.8.0/24 or 2001:db8::/64)";
 
-/// An address, also as old objects write it: IPv4 with leading zeros.
+/// Validates an IP address, accepting the legacy IPv4 form with leading zeros.
 pub(crate) fn legacy(at: &At, errors: &mut FieldErrors) {
     if parse(at.text()).is_none() {
         at.invalid_as(errors, at.text(), NOT_AN_ADDRESS);
     }
 }
 
-/// The address that a text says; leading zeros are taken as decimal, as ever.
+/// Parses an IP address. Leading zeros are read as decimal, as Kubernetes has always done.
 pub(crate) fn parse(text: &str) -> Option<IpAddr> {
     if text.contains(':') {
         return text.parse().ok();
@@ -37,7 +37,8 @@ pub(crate) fn parse(text: &str) -> Option<IpAddr> {
     parts.next().is_none().then(|| IpAddr::V4(Ipv4Addr::from(bytes)))
 }
 
-/// The warning for an address that is accepted, but that other programs may read differently.
+/// Returns the warning for an address that is accepted, but that other programs may read
+/// differently.
 pub(crate) fn warning(at: &At) -> Option<String> {
     let text = at.text();
     let address = parse(text)?;
@@ -53,7 +54,7 @@ pub(crate) fn warning(at: &At) -> Option<String> {
     Some(format!("{}: {words}", at.path()))
 }
 
-/// Refuses an address that is not written as it is shown everywhere.
+/// Rejects an IP address that is not in canonical form.
 pub(crate) fn canonical(at: &At, errors: &mut FieldErrors) {
     let text = at.text();
     let usual = parse(text).map(|address| address.to_string());
@@ -62,7 +63,8 @@ pub(crate) fn canonical(at: &At, errors: &mut FieldErrors) {
     }
 }
 
-/// An address by which something can be reached from elsewhere.
+/// Rejects addresses that other hosts cannot use as a destination: unspecified, loopback and
+/// link-local addresses.
 pub(crate) fn usable(at: &At, errors: &mut FieldErrors) {
     let Some(address) = parse(at.text()) else { return };
     let (link_local, multicast) = match address {
@@ -87,14 +89,14 @@ pub(crate) fn usable(at: &At, errors: &mut FieldErrors) {
     }
 }
 
-/// An address and a number of leading bits.
+/// Validates a CIDR: an address and a prefix length.
 pub(crate) fn network(at: &At, errors: &mut FieldErrors) {
     if parse_network(at.text()).is_none() {
         at.invalid_as(errors, at.text(), NOT_A_NETWORK);
     }
 }
 
-/// The network that a text says.
+/// Parses a CIDR into its address and prefix length.
 pub(crate) fn parse_network(text: &str) -> Option<IpNet> {
     let (address, bits) = text.split_once('/')?;
     let address = parse(address)?;
@@ -102,7 +104,7 @@ pub(crate) fn parse_network(text: &str) -> Option<IpNet> {
     IpNet::new(address, bits).ok()
 }
 
-/// Whether a network is a part of another, and not all of it.
+/// Returns whether `inner` is a strict subnet of `outer`.
 pub(crate) fn is_strictly_inside(inner: IpNet, outer: IpNet) -> bool {
     inner.prefix_len() > outer.prefix_len() && outer.contains(&inner)
 }

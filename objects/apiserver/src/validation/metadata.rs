@@ -1,6 +1,7 @@
-//! Metadata of every kind: names, labels, annotations, owners, finalizers, and what never changes.
+//! Validates the metadata of every kind: names, labels, annotations, owners, finalizers and
+//! immutable fields.
 //!
-//! Must not know: what else an object has, and how names are generated.
+//! Must not know: the rest of an object, and how names are generated.
 
 use std::collections::HashSet;
 
@@ -10,12 +11,12 @@ use super::at::At;
 use super::checks::{self, IMMUTABLE};
 use crate::status::{BadValue, FieldErrors};
 
-/// What a kind asks of its objects' names.
+/// The format that a kind requires for its object names.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum NameRule {
     /// A DNS subdomain (most kinds).
     Subdomain,
-    /// The same, but the error for a name that is too long gives the limit in bytes.
+    /// A DNS subdomain, but the error for a name that is too long gives the limit in bytes.
     LongName,
     /// A DNS label.
     Label,
@@ -23,7 +24,7 @@ pub enum NameRule {
     Label1035,
     /// Anything that can be one segment of a path.
     PathSegment,
-    /// Not checked here: a later check of the kind does.
+    /// Any name. The kind's own validation checks it later.
     Any,
 }
 
@@ -39,7 +40,8 @@ impl NameRule {
             Self::Any => return Faults::new(),
         };
         match name.strip_suffix('-') {
-            // Compat: a prefix may end with a dash, and the byte before it is not looked at.
+            // Compat: a `generateName` prefix may end with a dash, and the character before the
+            // dash is not checked.
             Some(head) if prefix && !head.is_empty() => {
                 let kept = head.char_indices().next_back().map_or(0, |(at, _)| at);
                 rule(&format!("{}a", &head[..kept]))
@@ -49,13 +51,14 @@ impl NameRule {
     }
 }
 
-/// *Units*: bytes of all keys and values together.
+/// The maximum size of an object's annotations. *Units*: bytes of all keys and values together.
 const ANNOTATIONS_BYTES_MAX: usize = 256 << 10;
-/// How long the name of a manager of fields may be.
+/// The maximum length of a field manager's name.
 pub(crate) const MANAGER_BYTES_MAX: usize = 128;
 const SUBRESOURCE_BYTES_MAX: usize = 256;
 
-/// Metadata of an object that is about to be created, or stands as it will be stored.
+/// Validates the metadata of an object that is about to be created, or that is in the form in which
+/// it will be stored.
 pub(crate) fn validate(metadata: &At, rule: NameRule, namespaced: bool, errors: &mut FieldErrors) {
     let generate = metadata.at("generateName");
     if !generate.is_empty() {
@@ -82,7 +85,8 @@ pub(crate) fn validate(metadata: &At, rule: NameRule, namespaced: bool, errors: 
     finalizers(&metadata.at("finalizers"), errors);
 }
 
-/// What holds of labels, annotations and owners at any time.
+/// Validates the metadata that both creates and updates check: generation, labels, annotations,
+/// owners and managed fields.
 fn shape(metadata: &At, errors: &mut FieldErrors) {
     checks::non_negative(&metadata.at("generation"), errors);
     checks::labels(&metadata.at("labels"), errors);
@@ -110,7 +114,7 @@ fn managers(at: &At, errors: &mut FieldErrors) {
     }
 }
 
-/// Metadata of an object that replaces another.
+/// Validates the metadata of an update against the old object.
 pub(crate) fn validate_update(new: &At, old: &At, errors: &mut FieldErrors) {
     if old.has("deletionTimestamp") {
         no_new_finalizers(&new.at("finalizers"), &old.at("finalizers"), errors);
@@ -193,7 +197,7 @@ fn owners(at: &At, errors: &mut FieldErrors) {
     }
 }
 
-/// Owners in the order of the fields in Go.
+/// Formats owner references for an error message, with the fields in the order of the Go struct.
 fn shown_owners(at: &At) -> BadValue {
     const FIELDS: [&str; 6] =
         ["apiVersion", "kind", "name", "uid", "controller", "blockOwnerDeletion"];
@@ -224,14 +228,14 @@ fn finalizers(at: &At, errors: &mut FieldErrors) {
 
 const KNOWN_FINALIZERS: [&str; 3] = ["kubernetes", "orphan", "foregroundDeletion"];
 
-/// Finalizers without a domain are those of Kubernetes itself.
+/// Checks that each finalizer without a domain is a standard Kubernetes finalizer.
 pub(crate) fn known_finalizers(list: &At, errors: &mut FieldErrors) {
     for item in list.items() {
         known_finalizer(&item, item.text(), errors);
     }
 }
 
-/// The same of one; what is wrong is said at `place`.
+/// Checks that a finalizer is standard or has a domain. Reports the error at `place`.
 pub(crate) fn known_finalizer(place: &At, name: &str, errors: &mut FieldErrors) {
     if !name.contains('/') && !KNOWN_FINALIZERS.contains(&name) {
         let words = "name is neither a standard finalizer name nor is it fully qualified";

@@ -1,4 +1,4 @@
-//! What validation and defaults of all kinds are made of.
+//! The building blocks for the validation and defaulting of all kinds.
 //!
 //! Must not know: any kind.
 

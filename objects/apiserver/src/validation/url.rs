@@ -1,4 +1,5 @@
-//! Go's errors for invalid URLs: programs that call webhooks are written in Go.
+//! Reproduces Go's errors for invalid URLs, because the programs that call webhooks are written in
+//! Go.
 //!
 //! *Source*: `net/url`, `Parse`.
 
@@ -6,7 +7,7 @@ use std::net::Ipv6Addr;
 
 use crate::status::quoted;
 
-/// Why a text is not a URL.
+/// Returns Go's parse error for the text, or `None` if it is a valid URL.
 pub(crate) fn fault(text: &str) -> Option<String> {
     let (url, fragment) = text.split_once('#').unwrap_or((text, ""));
     let (shown, why) = match parse(url) {
@@ -51,7 +52,8 @@ fn parse(url: &str) -> Result<(), String> {
     escapes(path, false)
 }
 
-/// The part before the first colon, if it can be a scheme, and what follows.
+/// Splits a URL into its scheme and the rest. The scheme is empty if the text before the first
+/// colon is not a valid scheme.
 fn scheme(url: &str) -> Result<(&str, &str), String> {
     let Some((scheme, rest)) = url.split_once(':') else { return Ok(("", url)) };
     let mut letters = scheme.chars();
@@ -89,7 +91,7 @@ fn host(scheme: &str, host: &str) -> Result<(), String> {
             };
         }
         Some(_) => return Err("invalid IP-literal".to_owned()),
-        // Compat: only in these schemes a second colon is wrong.
+        // Compat: only http and https reject a second colon in the host.
         None if ["http", "https"].iter().any(|it| scheme.eq_ignore_ascii_case(it)) => {
             host.find(':')
         }
@@ -99,7 +101,7 @@ fn host(scheme: &str, host: &str) -> Result<(), String> {
     escapes(host, true)
 }
 
-/// Nothing, or a colon and digits.
+/// Checks that the port suffix is empty, or a colon followed by digits.
 fn check_port(port: &str) -> Result<(), String> {
     let digits = port.strip_prefix(':').unwrap_or(port);
     let is_right = port.is_empty()
@@ -107,14 +109,14 @@ fn check_port(port: &str) -> Result<(), String> {
     if is_right { Ok(()) } else { Err(format!("invalid port {} after host", quoted(port))) }
 }
 
-/// Checks `%XX`, and in a host also the letters that it may not have.
+/// Checks `%XX` escapes. In a host, also rejects forbidden characters.
 fn escapes(text: &str, is_host: bool) -> Result<(), String> {
     let mut rest = text;
     while let Some(letter) = rest.chars().next() {
         let mut passed = letter.len_utf8();
         if letter == '%' {
             let code = rest.get(1..3).filter(|it| it.bytes().all(|it| it.is_ascii_hexdigit()));
-            // A host has these for letters beyond ASCII alone.
+            // In a host, escapes are allowed only for non-ASCII bytes and for `%25`.
             let is_right = code.is_some_and(|it| !is_host || it.as_bytes()[0] > b'7' || it == "25");
             if !is_right {
                 let shown: String = rest.chars().take(3).collect();

@@ -1,4 +1,4 @@
-//! Answers that are particular to one kind of object.
+//! Tests responses that are specific to one kind of object.
 
 use super::*;
 

@@ -1,4 +1,4 @@
-//! A server from its start to its end: its port, its connections, its own objects, its limits.
+//! Tests a server from startup to shutdown: its port, connections, bootstrap objects and limits.
 
 use super::*;
 
@@ -18,7 +18,7 @@ async fn a_second_server_on_a_port_is_refused_and_a_stopped_one_frees_it() {
     second(folder.path()).await.expect("it is free").stop().await;
 }
 
-/// Lets time pass for the server, which runs on this thread.
+/// Advances the clock of the server, which runs on this thread.
 async fn pass(time: Duration) {
     tokio::time::pause();
     tokio::time::advance(time).await;
@@ -60,7 +60,7 @@ async fn an_idle_http2_connection_is_closed_but_one_with_a_watch_is_kept() {
     let (_sender, idle, _) = open("/livez").await;
     let mut without_preface = started.connect(b"h2").await;
     let silent = tokio::spawn(async move { without_preface.read_to_end(&mut Vec::new()).await });
-    // The steps are short, and each has a round trip, so that the clients answer all pings.
+    // The steps are short, and each has a round trip, so that the clients respond to all pings.
     for step in 0..60 {
         assert!(step > 15 || !idle.is_finished(), "closed after {step} steps");
         pass(Duration::from_secs(4)).await;
@@ -85,14 +85,15 @@ async fn a_request_under_way_is_answered_when_the_server_stops() {
     stream.write_all(head.as_bytes()).await.expect("sent");
     stream.write_all(&object[..9]).await.expect("sent");
     stream.flush().await.expect("sent");
-    // A request on another connection: by its answer the first one has begun.
+    // Send a request on another connection. Once it returns, the server has begun the first
+    // request.
     assert_eq!(started.get("/livez").await.code, 200);
     let address = started.server.address();
     let stopping = tokio::spawn(started.server.stop());
     while TcpStream::connect(address).await.is_ok() {
         tokio::task::yield_now().await;
     }
-    // People's networks are slow.
+    // Simulate a client on a slow network.
     pass(Duration::from_secs(30)).await;
     stream.write_all(&object[9..]).await.expect("sent");
     let mut answer = String::new();

@@ -1,4 +1,4 @@
-//! Lists whose items are converted one after the other.
+//! Tests list responses whose items are converted one at a time.
 
 use serde_json::json;
 

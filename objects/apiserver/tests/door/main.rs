@@ -1,4 +1,4 @@
-//! The door over HTTPS, as a bad client meets it: a whole server over the storage in memory.
+//! Tests the HTTPS API with misbehaving clients, against a complete server with in-memory storage.
 
 mod bursts;
 mod kinds;
@@ -373,13 +373,13 @@ async fn http2_carries_many_requests_at_once() {
     assert!(codes.iter().all(|code| *code == 200), "{codes:?}");
 }
 
-/// A frame of HTTP/2: its type, its flags, stream 1 or that of the connection, its payload.
+/// Builds an HTTP/2 frame from its type, flags, stream (1, or 0 for the connection) and payload.
 fn frame(kind: u8, flags: u8, stream: u8, payload: &[u8]) -> Vec<u8> {
     let length = u16::try_from(payload.len()).expect("short frames").to_be_bytes();
     [&[0, length[0], length[1], kind, flags, 0, 0, 0, stream], payload].concat()
 }
 
-/// The types and flags of the frames on stream 1, until one ends it.
+/// Returns the types and flags of the frames on stream 1, until the stream ends.
 async fn frames_of_stream(stream: &mut TlsStream<TcpStream>) -> Vec<(u8, u8)> {
     const RESET: u8 = 3;
     const END: u8 = 1;
@@ -417,7 +417,7 @@ async fn an_early_refusal_over_http2_waits_for_the_body_instead_of_resetting_the
     let opening = [
         b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n".to_vec(),
         frame(4, 0, 0, &[]),
-        // The end of the headers, not of the stream.
+        // The flags are END_HEADERS without END_STREAM, so the body is still to come.
         frame(1, 4, 1, &headers),
     ];
     stream.write_all(&opening.concat()).await.expect("sent");

@@ -1,4 +1,4 @@
-//! Query strings are read as Go reads them.
+//! Tests that query strings are parsed as Go parses them.
 
 use super::*;
 

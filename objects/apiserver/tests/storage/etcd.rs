@@ -1,4 +1,4 @@
-//! A real etcd of its own for a test.
+//! Starts a dedicated etcd process for a test.
 
 use std::path::{Path, PathBuf};
 use std::process::Command;
@@ -8,7 +8,7 @@ use engram_apiserver::storage::Storage;
 use programs::Process;
 use tempfile::TempDir;
 
-/// A running etcd; it ends with the test.
+/// A running etcd process, which is stopped when the test ends.
 pub(crate) struct Etcd {
     process: Process,
     program: PathBuf,
@@ -26,12 +26,12 @@ impl Etcd {
         Etcd { process, program, dir, ports }
     }
 
-    /// Its client URL.
+    /// Returns etcd's client URL.
     pub(crate) fn url(&self) -> String {
         format!("http://127.0.0.1:{}", self.ports[0])
     }
 
-    /// Waits until it answers.
+    /// Waits until etcd serves requests.
     pub(crate) async fn ready(&self, storage: &dyn Storage) {
         let end = Instant::now() + Duration::from_secs(30);
         while let Err(error) = storage.current_revision().await {
@@ -39,12 +39,12 @@ impl Etcd {
         }
     }
 
-    /// Ends it without a word.
+    /// Kills etcd without a graceful shutdown.
     pub(crate) fn kill(&mut self) {
         self.process.kill().expect("it runs");
     }
 
-    /// Starts it again on its data.
+    /// Restarts etcd with its existing data directory.
     pub(crate) fn restart(&mut self) {
         self.process = spawn(&self.program, &self.dir, &self.ports);
     }

@@ -1,5 +1,5 @@
-//! The storage against the real etcd: the suite that every implementation must pass, and what only
-//! processes and sockets can show.
+//! Tests the storage against etcd: the suite that every implementation must pass, and failures that
+//! need real processes and sockets.
 
 mod etcd;
 
@@ -13,7 +13,7 @@ use engram_apiserver::storage::{
 };
 use etcd::Etcd;
 
-/// The longest anything here may take.
+/// The timeout for any step in these tests.
 const PATIENCE: Duration = Duration::from_secs(20);
 
 fn options() -> EtcdOptions {
@@ -58,7 +58,7 @@ async fn a_dead_endpoint_is_left_for_the_next_one() {
     let dead = format!("http://127.0.0.1:{port}");
     let storage = storage(&[dead, etcd.url()]);
     etcd.ready(&storage).await;
-    // Nothing could be sent to the dead one, so that even writes may go on to the next.
+    // No request can reach the dead endpoint, so even writes may fail over to the next endpoint.
     let written = storage.create("/a", Bytes::from_static(b"1"), None).await;
     assert!(matches!(written, Ok(WriteOutcome::Done { .. })), "{written:?}");
     let from = WatchFrom { prefix: "/", revision: Revision(1) };

@@ -7,19 +7,20 @@ use super::declarations::COMMON;
 use crate::environment::{Environment, JSON_PATCH, OBJECT, VARIABLES, VARIABLES_TYPE};
 use crate::{CompileError, Program, Shape, Type};
 
-/// How deep the type of a variable is declared. Each variable could double the type of the last.
+/// The maximum nesting depth of a variable's declared type. Without a limit, each variable could
+/// double the size of the previous variable's type.
 const TYPE_DEPTH_MAX: usize = 8;
 
 /// The purpose of an expression, which sets its variables and its result type.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Purpose {
-    /// A match condition or a validation.
+    /// The expression is a match condition or a validation, and returns a boolean.
     Condition,
-    /// A message; it cannot ask the authorizer.
+    /// The expression builds a message. It cannot use the authorizer.
     Message,
     /// The value of an audit annotation.
     Annotation,
-    /// A variable, of any type.
+    /// The expression defines a policy variable, which may have any type.
     Variable,
     /// A mutation that returns an `Object`.
     ApplyConfiguration,
@@ -28,7 +29,7 @@ pub enum Purpose {
 }
 
 impl Purpose {
-    /// The types that are allowed; empty for all.
+    /// Returns the allowed result types. An empty list allows any type.
     fn result_types(self) -> Vec<Type> {
         match self {
             Self::Condition => vec![Type::Bool],
@@ -41,30 +42,31 @@ impl Purpose {
     }
 }
 
-/// Why an expression is invalid.
+/// The reason why an expression is invalid.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum ExpressionFault {
-    /// Its syntax or its types are wrong.
+    /// The expression has a syntax or type error.
     #[error("compilation failed: {0}")]
     Compilation(CompileError),
-    /// One of its constants has no value.
+    /// Evaluating a constant in the expression failed.
     #[error("program instantiation failed: {0}")]
     Constant(CompileError),
-    /// The type that is wanted, and the one that it returns.
+    /// The expression has the wrong result type. Holds the expected and the actual type.
     #[error("must evaluate to {0} but got {1}")]
     ResultType(String, String),
 }
 
-/// An expression. An invalid one fails whenever it is evaluated.
+/// A compiled admission expression. An invalid expression fails whenever it is evaluated.
 #[derive(Debug)]
 pub struct Expression {
-    /// As it is written.
+    /// The source text of the expression.
     pub text: String,
-    /// Its program, or why it has none.
+    /// The compiled program, or the compilation error.
     pub program: Result<Program, ExpressionFault>,
 }
 
-/// The variables of a policy, in their order. Each sees those before it.
+/// The variables of a policy, in order of definition. Each variable can refer to the earlier
+/// variables.
 #[derive(Debug, Default)]
 pub struct PolicyVariables {
     pub(super) list: Vec<(String, Expression)>,
@@ -79,7 +81,8 @@ pub struct AdmissionCompiler {
 }
 
 impl AdmissionCompiler {
-    /// For objects of any kind; `params` is declared only with `has_params`.
+    /// Creates a compiler for objects of any kind. The variable `params` is declared only if
+    /// `has_params` is set.
     #[must_use]
     pub fn new(has_params: bool) -> Self {
         let compiler = Self { environment: COMMON.clone(), variables: PolicyVariables::default() };
@@ -92,7 +95,7 @@ impl AdmissionCompiler {
         Self { environment: self.environment.variable(name, shape), ..self }
     }
 
-    /// Declares `variables`. Defining the first variable does so too.
+    /// Declares the CEL variable `variables`. Defining the first policy variable also declares it.
     pub fn declare_variables(&mut self) {
         self.environment.variables.insert(VARIABLES.to_owned(), Type::object(VARIABLES_TYPE));
     }
@@ -130,7 +133,7 @@ impl AdmissionCompiler {
         Expression { text: text.to_owned(), program }
     }
 
-    /// The variables that were defined.
+    /// Returns the policy variables that were defined.
     #[must_use]
     pub fn into_variables(self) -> PolicyVariables {
         self.variables
@@ -152,7 +155,8 @@ fn full_name(of_type: &Type) -> String {
     if parts.is_empty() { name.to_owned() } else { format!("{name}({})", parts.join(", ")) }
 }
 
-/// Compat: only scalars, lists and maps keep their types in a variable.
+/// Returns the type that a variable is declared with. Compat: only scalars, lists and maps keep
+/// their types; all other types become `dyn`.
 fn declared_type(result: &Type, depth: usize) -> Type {
     match result {
         Type::Object(_) | Type::Optional(_) | Type::Type(_) => Type::Dyn,

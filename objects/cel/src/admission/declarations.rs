@@ -5,7 +5,7 @@ use std::sync::{Arc, LazyLock};
 use crate::environment::Environment;
 use crate::shape::{ANY, Shape, ShapeKind};
 
-/// What every expression about a request may name.
+/// The variables that every admission expression can use.
 pub(super) static COMMON: LazyLock<Environment> = LazyLock::new(|| {
     Environment::new()
         .variable("object", &Shape::any())
@@ -14,7 +14,7 @@ pub(super) static COMMON: LazyLock<Environment> = LazyLock::new(|| {
         .variable("namespaceObject", &namespace())
 });
 
-/// An object with fields that are texts, and others.
+/// Builds an object shape with the string fields `texts` and the other fields `others`.
 fn object(name: &str, texts: &[&str], others: &[(&str, &Arc<Shape>)]) -> Arc<Shape> {
     let texts = texts.iter().map(|field| (*field, Shape::string()));
     let others = others.iter().map(|(field, shape)| (*field, Arc::clone(shape)));

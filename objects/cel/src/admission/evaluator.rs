@@ -1,8 +1,8 @@
-//! Evaluates expressions for one request, within one budget.
+//! Evaluates expressions for one request, within one cost budget.
 //!
-//! A variable is evaluated when it is first needed, and once. An expression that needs a variable
-//! without a value stops, and starts again when the variable has one: so a long chain of variables
-//! takes no more stack than one expression. Only the run that ends is charged to the budget.
+//! A variable is evaluated lazily, and only once. An expression that needs an unevaluated variable
+//! stops, and restarts once the variable has a value, so a long chain of variables takes no more
+//! stack than one expression. Only the run that completes is charged to the budget.
 
 use std::cell::Cell;
 use std::sync::Arc;
@@ -17,21 +17,21 @@ use crate::shape::ANY;
 use crate::value::{Entries, EvalResult, Key};
 use crate::{Bindings, Failure, List, Map, Program, Text, Value, run};
 
-/// The work that is not charged to the budget: runs that stopped, and checks of values.
+/// The limit on work that is not charged to the budget: interrupted runs and size checks of values.
 const OVERHEAD_MAX: u64 = 2 * OBJECT_COST_MAX;
 
-/// What expressions see of a request. What is missing is null.
+/// The values of the request variables that expressions can use. A missing value is null.
 #[derive(Clone, Copy, Debug)]
 pub struct RequestValues<'a> {
-    /// `object`
+    /// The CEL variable `object`: the object in the request.
     pub object: &'a Json,
-    /// `oldObject`
+    /// The CEL variable `oldObject`: the existing object.
     pub old_object: &'a Json,
-    /// `request`
+    /// The CEL variable `request`: the attributes of the admission request.
     pub request: &'a Json,
-    /// `params`
+    /// The CEL variable `params`: the policy's parameter object.
     pub params: &'a Json,
-    /// `namespaceObject`
+    /// The CEL variable `namespaceObject`: the object's namespace.
     pub namespace: &'a Json,
 }
 
@@ -59,21 +59,22 @@ pub enum ExpressionError {
 pub struct Evaluator<'a> {
     bindings: Bindings<'a>,
     variables: &'a PolicyVariables,
-    /// The values of the variables that were needed so far, by their places.
+    /// The values of the variables evaluated so far, by variable index.
     values: Vec<Option<EvalResult<'a>>>,
     budget: u64,
     overhead: u64,
 }
 
-/// How a run of one program ends.
+/// The outcome of one run of a program.
 enum RunEnd<'a> {
     Done(EvalResult<'a>),
-    /// It needs the variable at this place first.
+    /// The run stopped because the variable at this index must be evaluated first.
     Needs(usize),
 }
 
 impl<'a> Evaluator<'a> {
-    /// An evaluator without an authorizer. *Units*: cost, see [`crate::limits`].
+    /// Creates an evaluator without an authorizer. *Units*: `budget` is in CEL cost units, see
+    /// [`crate::limits`].
     #[must_use]
     pub fn new(request: RequestValues<'a>, variables: &'a PolicyVariables, budget: u64) -> Self {
         let bindings = Bindings::new()
@@ -86,7 +87,7 @@ impl<'a> Evaluator<'a> {
         Self { bindings, variables, values, budget, overhead: OVERHEAD_MAX }
     }
 
-    /// Lets expressions ask an authorizer; `resource` is what the request is about.
+    /// Gives expressions access to an authorizer. `resource` describes the resource of the request.
     #[must_use]
     pub fn with_authorizer(self, authorizer: Arc<dyn Authorizer>, resource: Question) -> Self {
         let check = resource_check_value(Arc::clone(&authorizer), resource);
@@ -94,15 +95,15 @@ impl<'a> Evaluator<'a> {
         Self { bindings: bindings.value("authorizer.requestResource", check), ..self }
     }
 
-    /// What is left of the budget.
+    /// Returns the remaining cost budget.
     #[must_use]
     pub fn budget(&self) -> u64 {
         self.budget
     }
 
-    /// Returns the value of an expression, or the message that says why it has none.
+    /// Returns the value of an expression, or its error message.
     ///
-    /// *Errors*: the budget is spent; nothing more should be evaluated.
+    /// *Errors*: the budget is exhausted; nothing more should be evaluated.
     pub fn evaluate(
         &mut self,
         expression: &'a Expression,
@@ -123,7 +124,7 @@ impl<'a> Evaluator<'a> {
         }
     }
 
-    /// Gives a variable its value, and before it those that it needs.
+    /// Evaluates a variable, after first evaluating the variables that it depends on.
     fn evaluate_variable(&mut self, place: usize) -> Result<(), BudgetExceeded> {
         let (variables, mut waiting) = (self.variables, vec![place]);
         while let Some(place) = waiting.pop() {
@@ -148,7 +149,7 @@ impl<'a> Evaluator<'a> {
         Ok(())
     }
 
-    /// Runs a program that sees the first `visible` variables.
+    /// Runs a program that can refer to the first `visible` variables.
     fn run(&mut self, program: &'a Program, visible: usize) -> Result<RunEnd<'a>, BudgetExceeded> {
         let (variables, needed) = (self.variables, Cell::new(None));
         let lookup = |name: Option<&str>| -> EvalResult<'a> {
@@ -161,7 +162,7 @@ impl<'a> Evaluator<'a> {
             for place in places {
                 let Some(value) = self.values[place].clone() else {
                     needed.set(Some(place));
-                    // No operator makes up for this failure, so the run stops at once.
+                    // No operator can absorb this kind of failure, so the run stops at once.
                     return Err(Failure::TooExpensive);
                 };
                 let name = Text::Borrowed(&variables.list[place].0);
@@ -179,8 +180,8 @@ impl<'a> Evaluator<'a> {
         Ok(end)
     }
 
-    /// Variables that wrap or double each other cost little, but their values would be too deep or
-    /// too large to compare.
+    /// Rejects a value that is too deep or too large to compare. Variables that wrap or double each
+    /// other can build such a value at little cost.
     fn check_size(&mut self, value: &Value<'a>, depth: usize) -> Result<(), BudgetExceeded> {
         self.overhead = self.overhead.checked_sub(1).ok_or(BudgetExceeded)?;
         let mut check = |inner: &Value<'a>| self.check_size(inner, depth + 1);

@@ -1,4 +1,5 @@
-//! The value of a mutation as JSON: an apply configuration, or the operations of a JSON patch.
+//! Converts the result of a mutation to JSON: an apply configuration, or the operations of a JSON
+//! patch.
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
@@ -9,7 +10,7 @@ use crate::environment::is_object_part;
 use crate::limits::REQUEST_BYTES_MAX;
 use crate::{Map, Value};
 
-/// As deep as the body of a request may be.
+/// The maximum nesting depth of a patch, which is the same as for a request body.
 const DEPTH_MAX: usize = 100;
 
 /// The reason why the value of a mutation cannot be converted to JSON.
@@ -54,7 +55,8 @@ impl PatchWriter {
         Ok(())
     }
 
-    /// `place` is the type that an object must have here; none outside of all objects.
+    /// Converts one value. `place` is the type name that an object must have at this position;
+    /// `None` outside any object.
     fn json(
         &mut self,
         value: &Value<'_>,
@@ -69,7 +71,7 @@ impl PatchWriter {
             Value::Bool(value) => Json::from(*value),
             Value::Int(value) => Json::from(*value),
             Value::Uint(value) => Json::from(*value),
-            // Compat: Go writes 2.0 as 2, which a field for integers takes.
+            // Compat: Go writes 2.0 as 2, which an integer field accepts.
             Value::Double(value) if value.fract() == 0.0 && value.abs() < 9e15 => {
                 Json::from(*value as i64)
             }

@@ -1,11 +1,12 @@
-//! Variables and patches at their limits. The comparison with kube-apiserver covers the rest.
+//! Tests the limits on policy variables and patches. The comparison with kube-apiserver covers the
+//! rest.
 
 use serde_json::{Value as Json, json};
 
 use super::*;
 
-/// The JSON of an expression, where `v0` is `first` and each of `more` variables is made of the
-/// one before it, which `next` names as `$`.
+/// Evaluates `text` to JSON with a chain of variables. `v0` is `first`, and each of `more` further
+/// variables is `next` with `$` replaced by the previous variable.
 fn chain(first: &str, next: &str, more: usize, text: &str, budget: u64) -> Result<Json, String> {
     let mut compiler = AdmissionCompiler::new(false);
     compiler.define("v0", first);

@@ -1,7 +1,7 @@
-//! Which functions there are, with the types that they take and give.
+//! The declarations of all functions, with their argument and result types.
 //!
-//! The table is `functions.txt`: a function, one of its overloads, its arguments (a dot before them
-//! says that it is a method of the first) and its result.
+//! Each line of the table `functions.txt` has a function name, an overload ID, the arguments (a
+//! leading dot marks a method on the first argument) and the result.
 
 use std::collections::HashMap;
 use std::sync::{Arc, LazyLock};
@@ -19,14 +19,14 @@ pub(crate) struct Function {
     pub(crate) overloads: Vec<Overload>,
 }
 
-/// One way to call a function.
+/// One signature of a function.
 #[derive(Debug)]
 pub(crate) struct Overload {
     pub(crate) id: &'static str,
     pub(crate) is_method: bool,
     args: Vec<Type>,
     result: Type,
-    /// The names of its open types.
+    /// The names of the overload's type parameters.
     open: Vec<Arc<str>>,
 }
 
@@ -43,29 +43,29 @@ static FUNCTIONS: LazyLock<HashMap<&'static str, Function>> = LazyLock::new(|| {
     functions
 });
 
-/// The function of this name.
+/// Returns the function with this name.
 pub(crate) fn find(name: &str) -> Option<&'static Function> {
     FUNCTIONS.get(name)
 }
 
-/// What `operand.?field` is.
+/// Returns the overload for `operand.?field`.
 pub(crate) fn optional_select() -> &'static Overload {
     static SELECT: Overload = special("select_optional_field");
     &SELECT
 }
 
-/// What `&&` and `||` are; both cost the same.
+/// Returns the overload for `&&` and `||`, which have the same cost.
 pub(crate) fn logic() -> &'static Overload {
     static LOGIC: Overload = special("logical_and");
     &LOGIC
 }
 
-/// An overload whose types the checker knows by itself.
+/// Creates an overload without a signature, for an operator whose types the checker handles itself.
 const fn special(id: &'static str) -> Overload {
     Overload { id, is_method: false, args: Vec::new(), result: Type::Dyn, open: Vec::new() }
 }
 
-/// The type that a name means as a value: `type(x) == int`.
+/// Returns the type that a name denotes when it is used as a value, as in `type(x) == int`.
 pub(crate) fn type_named(name: &str) -> Option<Type> {
     Some(match name {
         "bool" => Type::Bool,
@@ -87,7 +87,7 @@ pub(crate) fn type_named(name: &str) -> Option<Type> {
 }
 
 impl Overload {
-    /// Its arguments and its result, with open types of their own for this call.
+    /// Returns the argument and result types, with fresh type variables for this call.
     pub(super) fn instance(&self, open: &mut Substitutions) -> (Vec<Type>, Type) {
         let fresh: Vec<Type> = self.open.iter().map(|_| open.fresh()).collect();
         let args = self.args.iter().map(|arg| self.renamed(arg, &fresh)).collect();
@@ -126,7 +126,7 @@ fn collect_open(of: &Type, open: &mut Vec<Arc<str>>) {
     }
 }
 
-/// Splits at the commas that are in no parentheses.
+/// Splits the text at commas outside parentheses.
 fn parts(text: &str) -> Vec<&str> {
     let mut parts = Vec::new();
     let (mut start, mut depth) = (0, 0);
@@ -145,7 +145,7 @@ fn parts(text: &str) -> Vec<&str> {
     parts
 }
 
-/// A type as [`Type`] prints it; a single capital letter is an open one.
+/// Parses a type in the form that [`Type`] prints. A single capital letter is a type parameter.
 fn read(text: &str) -> Type {
     let (name, inner) = text
         .split_once('(')
@@ -172,7 +172,7 @@ mod tests {
     #[test]
     fn every_declared_function_can_be_called() {
         assert!(FUNCTIONS.len() > 100);
-        // These are steps of the evaluation, no functions.
+        // The evaluator implements these operators directly; they are not library functions.
         let steps = ["_&&_", "_||_", "_==_", "_!=_", "_?_:_", "_[_]", "_[?_]", "_?._"];
         for (name, function) in FUNCTIONS.iter() {
             let known = crate::library::function(name).is_some() || steps.contains(name);

@@ -1,5 +1,5 @@
-//! Constants that would fail in every evaluation, and lists of mixed elements: found when the
-//! expression is compiled.
+//! Compile-time checks for constants that would fail in every evaluation, and for list or map
+//! literals with mixed element types.
 //!
 //! *Source*: `cel/validator.go` of cel-go, and the validator of `ext/formatting.go`.
 
@@ -10,14 +10,14 @@ use crate::syntax::source::Problem;
 use crate::syntax::tree::{CallExpr, Element, Expr, ExprKind, Literal};
 use crate::types::Type;
 
-/// Notes all such constants.
+/// Reports all invalid constants and all literals with mixed element types.
 pub(super) fn validate(
     parsed: &ParsedExpression,
     checked: &CheckedTree,
     problems: &mut Vec<Problem>,
 ) {
     let mut check = Validation { parsed, checked, problems };
-    // Whether the node is an argument of `format`, whose list may be mixed.
+    // The flag is set if the node is an argument of `format`, whose list may have mixed types.
     let mut nodes = vec![(&checked.root, false)];
     while let Some((node, mixed)) = nodes.pop() {
         check.node(node, mixed);
@@ -63,7 +63,7 @@ impl Validation<'_> {
         self.problems.push(self.parsed.problem(id, message));
     }
 
-    /// Notes at most so many types that are not the first one.
+    /// Reports up to `reported_max` elements whose type differs from that of the first element.
     fn same(&mut self, types: &[(u32, Type)], reported_max: usize) {
         let Some(((_, first), rest)) = types.split_first() else { return };
         let others = rest.iter().filter(|(_, other)| !is_equivalent(first, other));
@@ -89,7 +89,7 @@ impl Validation<'_> {
         }
     }
 
-    /// A format string that is known, with its arguments.
+    /// Checks a constant format string against its list of arguments.
     fn format(&mut self, node: &Expr, call: &CallExpr) {
         let Some(Expr { kind: ExprKind::Literal(Literal::String(text)), .. }) = &call.target else {
             return;
@@ -120,7 +120,7 @@ impl Validation<'_> {
         }
     }
 
-    /// The node and the type that the clause does not accept.
+    /// Returns the node ID and type name of an argument that the format clause does not accept.
     fn refused(&self, letter: char, element: &Element) -> Option<(u32, String)> {
         let of_type = self.checked.type_of(&element.value);
         let accepted = match letter {
@@ -142,7 +142,7 @@ fn inner(of: &Type, optional: bool) -> Type {
     }
 }
 
-/// The same type, whatever is left open in it.
+/// Returns whether two types have the same structure and the same component types.
 fn is_equivalent(one: &Type, other: &Type) -> bool {
     let (parts, others) = (one.parts(), other.parts());
     if parts.is_empty() || parts.len() != others.len() {

@@ -1,28 +1,28 @@
 //! Type assignability, and inference of type parameters.
 //!
-//! *Source*: `checker/types.go` of cel-go. What one says about two types is final there only when
-//! the whole call fits, so every attempt can be taken back.
+//! *Source*: `checker/types.go` of cel-go. An inference is final only when the whole call matches,
+//! so every attempt can be rolled back.
 
 use crate::types::Type;
 
-/// What is known of the open types of one expression.
+/// The types inferred so far for the type variables of one expression.
 #[derive(Default)]
 pub(crate) struct Substitutions {
-    /// By the number of a [`Type::Variable`].
+    /// The inferred types, indexed by the number of a [`Type::Variable`].
     known: Vec<Option<Type>>,
-    /// What was known before, newest last: the way back.
+    /// The undo log: the previous binding of each changed variable, newest last.
     changes: Vec<(u32, Option<Type>)>,
 }
 
 impl Substitutions {
-    /// A type that nothing is known of yet.
+    /// Returns a new, unbound type variable.
     pub(crate) fn fresh(&mut self) -> Type {
         self.known.push(None);
         Type::Variable(u32::try_from(self.known.len() - 1).unwrap_or(u32::MAX))
     }
 
-    /// Whether each given type is assignable to the wanted one. Inferred parameters are kept only
-    /// if all match.
+    /// Returns whether each given type is assignable to the wanted type. Inferred parameters are
+    /// kept only if all match.
     pub(crate) fn assign_all(&mut self, given: &[Type], wanted: &[Type]) -> bool {
         let before = self.changes.len();
         let fits = given.len() == wanted.len()
@@ -35,7 +35,7 @@ impl Substitutions {
         fits
     }
 
-    /// [`Substitutions::assign_all`] of one pair.
+    /// Runs [`Substitutions::assign_all`] on a single pair of types.
     pub(crate) fn assign(&mut self, given: &Type, wanted: &Type) -> bool {
         self.assign_all(std::slice::from_ref(given), std::slice::from_ref(wanted))
     }
@@ -76,7 +76,8 @@ impl Substitutions {
         }
     }
 
-    /// Whether `open` may be `other`, and whether anything was known of it before.
+    /// Tries to bind the type variable `open` to `other`. Returns whether that is valid, and
+    /// whether `open` was already bound.
     fn substitutes(&mut self, other: &Type, open: &Type) -> (bool, bool) {
         if other == open {
             return (true, true);
@@ -101,7 +102,8 @@ impl Substitutions {
         (true, false)
     }
 
-    /// Whether `open` is part of the type, through what is known of others too.
+    /// Returns whether the type variable `open` occurs in a type, following the bindings of other
+    /// variables.
     fn occurs(&self, open: &Type, within: &Type) -> bool {
         if open == within {
             return true;
@@ -112,7 +114,8 @@ impl Substitutions {
         }
     }
 
-    /// The type with everything put in that is known; what stays open is `dyn` if that is `closed`.
+    /// Substitutes all bound type variables in a type. If `closed` is set, unbound variables become
+    /// `dyn`.
     pub(crate) fn apply(&self, to: &Type, closed: bool) -> Type {
         match self.find(to) {
             Some(known) => self.apply(&known, closed),
@@ -129,7 +132,7 @@ fn is_nullable(of: &Type) -> bool {
     )
 }
 
-/// The one of two types that fit each other which says less.
+/// Returns the more general of two compatible types.
 pub(crate) fn most_general(one: Type, other: Type) -> Type {
     if says_no_more(&one, &other) { one } else { other }
 }

@@ -1,5 +1,5 @@
-//! The rules of a definition that is written: whether they are expressions, of the right type, and
-//! what they may cost.
+//! Checks the rules of a CRD when it is written: they must compile, have the right type and stay
+//! within the cost limits.
 
 use serde_json::{Value as Json, json};
 
@@ -8,18 +8,18 @@ use crate::program::Program;
 use crate::shape::Shape;
 use crate::types::Type;
 
-/// What one rule may cost, times how often its part may be in an object.
+/// The limit on a rule's estimated cost, multiplied by how often its field can occur in an object.
 const RULE_COST_MAX: u64 = 10_000_000;
-/// What all rules of a schema may cost together.
+/// The limit on the total estimated cost of all rules in a schema.
 const SCHEMA_COST_MAX: u64 = 100_000_000;
-/// So many of the most expensive rules are named when all together cost too much.
+/// The number of most expensive rules that the error names when the total cost is too high.
 const NAMED_MAX: usize = 4;
-/// The most bytes in the paths of all fields and rules of a schema that has rules. The name of each
-/// CEL type repeats the names of the fields above it.
+/// The limit on the total bytes in the paths of all fields and rules of a schema that has rules.
+/// The name of each CEL type repeats the names of the fields above it.
 const PATH_BYTES_MAX: u64 = 32 << 20;
 
-/// What is wrong with the rules of an `openAPIV3Schema` that is structural and has no other fault.
-/// `path` is where the schema stands.
+/// Returns the errors in the rules of an `openAPIV3Schema`, which must be structural and otherwise
+/// valid. `path` is the field path of the schema.
 #[must_use]
 pub fn check_rules(schema: &Json, path: &str) -> Vec<RuleFault> {
     let mut check = RuleChecker { faults: Vec::new(), total: 0, expensive: Vec::new() };
@@ -51,20 +51,21 @@ fn measure(schema: &Json, own_path_bytes: u64) -> (u64, u64) {
     sizes.fold(own, |sum, size| (sum.0 + size.0, sum.1 + size.1))
 }
 
-/// A part of the schema.
+/// A node of the schema, with the context needed to check its rules.
 struct SchemaPart<'j> {
     schema: &'j Json,
     path: String,
-    /// How often it may be in an object, none where nothing limits that.
+    /// The maximum number of times that the node can occur in an object; `None` if unbounded.
     times_max: Option<u64>,
-    /// The nearest part above whose parts cannot be found again after a change.
+    /// The path of the enclosing list whose elements cannot be correlated with their old values, if
+    /// there is one.
     lost_at: Option<String>,
 }
 
 struct RuleChecker {
     faults: Vec<RuleFault>,
     total: u64,
-    /// Paths of rules with what they cost.
+    /// The most expensive rules, each with its cost and path.
     expensive: Vec<(u64, String)>,
 }
 
@@ -185,7 +186,7 @@ impl RuleChecker {
 }
 
 impl<'j> SchemaPart<'j> {
-    /// The parts right below this one.
+    /// Returns the direct children of this schema node.
     fn inner(&self) -> Vec<SchemaPart<'j>> {
         let schema = self.schema;
         let limit = |name: &str| schema.get(name).map(|limit| limit.as_u64().unwrap_or(0));
@@ -207,7 +208,7 @@ impl<'j> SchemaPart<'j> {
             .map(|(name, inner)| part(inner, format!("{}.properties[{name}]", self.path)));
         let values = values.map(|inner| part(inner, format!("{}.additionalProperties", self.path)));
         let items = schema.get("items").filter(|items| items.is_object()).map(|inner| {
-            // Only elements with keys can be found again after a change.
+            // Only the elements of a list with map keys can be correlated with their old values.
             let is_lost = text(schema, "x-kubernetes-list-type") != "map";
             let lost_at = self.lost_at.clone().or_else(|| is_lost.then(|| self.path.clone()));
             SchemaPart { lost_at, ..part(inner, format!("{}.items", self.path)) }
@@ -216,7 +217,7 @@ impl<'j> SchemaPart<'j> {
     }
 }
 
-/// A rule as Kubernetes shows it: all its fields, in their order.
+/// Formats a rule as Kubernetes does in errors: all fields, in the order of the Go struct.
 fn shown(rule: &Json) -> FaultValue {
     let fields = [
         ("Rule", "rule", json!("")),
@@ -228,14 +229,14 @@ fn shown(rule: &Json) -> FaultValue {
     ];
     let fields = fields.map(|(name, field, unset)| {
         let value = rule.get(field).unwrap_or(&unset).to_string();
-        // Compat: Go escapes what HTML would take for a tag.
+        // Compat: Go's JSON encoder escapes the HTML characters `<`, `>` and `&`.
         let value = value.replace('<', "\\u003c").replace('>', "\\u003e").replace('&', "\\u0026");
         format!("\"{name}\":{value}")
     });
     FaultValue::Raw(format!("{{{}}}", fields.join(",")))
 }
 
-/// By how much a cost is too high.
+/// Builds the message that reports by what factor a cost exceeds its limit.
 fn excess(what: &str, cost: u64, cost_max: u64) -> String {
     let times = cost as f64 / cost_max as f64;
     let factor = if times > 100.0 {

@@ -1,7 +1,7 @@
-//! The rules on an object that is written.
+//! Evaluates a schema's rules on an object that is being written.
 //!
-//! Invariant: all rules of one object share one budget; when it is spent, that is said once and no
-//! further rule runs.
+//! Invariant: all rules of one object share one cost budget. When it is exhausted, one error is
+//! reported and no further rule runs.
 
 use std::collections::HashMap;
 
@@ -16,39 +16,42 @@ use crate::value::{Failure, Value, read};
 const NO_BUDGET: &str = "validation failed due to running out of cost budget, no further \
     validation rules will be run";
 
-/// The most characters that a path shows of a map's key. Each value below the key repeats it.
+/// The maximum number of characters of a map key that an error path shows. The path of each value
+/// below the key repeats it.
 const NAME_CHARS_MAX: usize = 1024;
 
-/// The most faults that are kept of the changed parts of an object, and of the unchanged parts.
+/// The maximum number of errors kept for the changed fields of an object, and separately for the
+/// unchanged fields.
 const FAULTS_MAX: usize = 2000;
 
-/// What an object was before the write.
+/// The state of a field before the write.
 #[derive(Clone, Copy)]
 struct Before<'j> {
-    /// The value that is the same part, as rules see it.
+    /// The correlated old value, which rules see as `oldSelf`.
     value: Option<&'j Json>,
-    /// Whether the part, or the nearest one that could be found again, did not change.
+    /// Whether the field, or its nearest ancestor with a correlated old value, is unchanged.
     is_unchanged: bool,
 }
 
-/// The budget is spent, or a rule does not compile: nothing more is evaluated.
+/// Stops the evaluation because the budget is exhausted or a rule does not compile.
 struct Stopped;
 
 struct RuleRun<'r> {
     budget: u64,
     faults: &'r mut Vec<RuleFault>,
-    /// How many faults were found in changed and in unchanged parts.
+    /// The numbers of errors found in changed fields and in unchanged fields.
     counts: [usize; 2],
 }
 
 impl SchemaRules {
-    /// What the rules say of an object; `old` is the one that it replaces.
+    /// Evaluates the rules on an object and returns the violations. `old` is the object that it
+    /// replaces.
     #[must_use]
     pub fn evaluate(&self, object: &Json, old: Option<&Json>) -> Vec<RuleFault> {
         let mut faults = Vec::new();
         let mut run = RuleRun { budget: OBJECT_COST_MAX, faults: &mut faults, counts: [0; 2] };
         let before = Before { value: old, is_unchanged: old == Some(object) };
-        // What was found until the budget was spent stands.
+        // Errors that were found before the evaluation stopped are kept.
         let _ = run.node(&self.root, "", object, before);
         faults
     }
@@ -65,13 +68,15 @@ impl RuleRun<'_> {
         if value.is_null() {
             return Ok(());
         }
-        // Rules see no metadata that can change, so they must not keep a finalizer in place.
+        // Rules cannot see mutable metadata, so a broken rule must not block a metadata-only
+        // update, such as removing a finalizer.
         if let Some(error) = &node.error
             && !before.is_unchanged
             && !(path.is_empty() && before.value.is_some_and(|old| has_same_content(old, value)))
         {
             self.invalid(path, node, error.to_string());
-            // The object is rejected, and the long message is not repeated for each element.
+            // Stop here: the object is rejected anyway, and the long message should not repeat for
+            // each element.
             return Err(Stopped);
         }
         if let Some(shape) = &node.shape {
@@ -96,7 +101,7 @@ impl RuleRun<'_> {
         let Some(inner) = &node.items else { return Ok(()) };
         let keys = &node.item_keys;
         let old = before.value.and_then(Json::as_array).filter(|_| !keys.is_empty());
-        // Order: of elements with equal keys, the first counts.
+        // Order: if several old elements have equal keys, the first is used.
         let old: HashMap<_, _> =
             old.into_iter().flatten().rev().map(|old| (key_of(keys, old), old)).collect();
         for (index, element) in elements.iter().enumerate() {
@@ -192,7 +197,7 @@ impl RuleRun<'_> {
         }
     }
 
-    /// A fault of the part itself, which shows its type in place of its value.
+    /// Reports an error on the node itself. The error shows the node's type instead of its value.
     fn invalid(&mut self, path: &str, node: &RuleNode, detail: String) {
         let (path, value) = (path.to_owned(), Some(FaultValue::Json(json!(node.kind))));
         let reason = FaultReason::Invalid;
@@ -239,15 +244,15 @@ impl RuleRun<'_> {
         let shows_value = !matches!(node.kind.as_str(), "object" | "array")
             && matches!(rule.reason, FaultReason::Invalid | FaultReason::Duplicate);
         let value = shows_value.then(|| FaultValue::Json(value.clone()));
-        // Compat: of a value that is there twice nothing more is said.
+        // Compat: a Duplicate error has no detail message.
         let detail = if rule.reason == FaultReason::Duplicate { String::new() } else { detail };
         self.report(RuleFault { path, reason: rule.reason, value, detail, is_unchanged });
         spent.map_or(Ok(()), Err)
     }
 
-    /// What is said of an object that breaks the rule.
+    /// Returns the message for a violation of the rule.
     ///
-    /// *Errors*: the expression for it has spent the budget.
+    /// *Errors*: the rule's `messageExpression` exceeded a cost limit.
     fn message(&mut self, rule: &CompiledRule, bindings: &Bindings<'_>) -> Result<String, String> {
         let Some(program) = &rule.message_program else { return Ok(rule.message.clone()) };
         let evaluation = program.evaluate(bindings, CALL_COST_MAX);
@@ -274,7 +279,8 @@ impl RuleRun<'_> {
 }
 
 impl<'j> Before<'j> {
-    /// What a part was before: found again, or else judged by what it is part of.
+    /// Returns the previous state of a child field. Without a correlated old value, the child
+    /// inherits `is_unchanged` from its parent.
     fn within(self, old: Option<&'j Json>, new: &Json) -> Before<'j> {
         let is_unchanged = old.map_or(self.is_unchanged, |old| old == new);
         Before { value: old, is_unchanged }

@@ -1,23 +1,23 @@
-//! What is wrong with an object or with a rule, as refusals list it.
+//! Errors in an object or in a rule, in the form that an API rejection lists them.
 
 use serde_json::Value as Json;
 
-/// The sort of a fault, as the causes of a refusal name it.
+/// The type of an error, as named in the causes of an API rejection.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum FaultReason {
     /// A value that breaks a rule.
     #[default]
     Invalid,
-    /// Nothing may stand here, or a rule costs too much.
+    /// The field is forbidden, or a rule costs too much.
     Forbidden,
-    /// Something must stand here.
+    /// The field is required.
     Required,
-    /// A value that must be unique is there twice.
+    /// A value that must be unique occurs twice.
     Duplicate,
 }
 
 impl FaultReason {
-    /// What the `reason` of a rule means.
+    /// Parses the `reason` field of a rule.
     pub(super) fn named(name: &str) -> FaultReason {
         match name {
             "FieldValueForbidden" => FaultReason::Forbidden,
@@ -28,26 +28,26 @@ impl FaultReason {
     }
 }
 
-/// The value that a fault shows.
+/// The offending value that an error message shows.
 #[derive(Clone, Debug, PartialEq)]
 pub enum FaultValue {
     /// A value of the object or of the schema.
     Json(Json),
-    /// Text that is shown as it is: JSON whose fields have the order of Kubernetes' type.
+    /// Preformatted JSON, with the fields in the order of Kubernetes' Go type.
     Raw(String),
 }
 
-/// One fault.
+/// One error found by checking or evaluating rules.
 #[derive(Clone, Debug, PartialEq)]
 pub struct RuleFault {
     /// The field, as Kubernetes writes it: `spec.parts[0].name`; empty for the whole object.
     pub path: String,
-    /// Its sort.
+    /// The type of the error.
     pub reason: FaultReason,
-    /// The value that is shown; `None` where only the sort is.
+    /// The value that the message shows; `None` if the message shows only the error type.
     pub value: Option<FaultValue>,
-    /// What ends the sentence.
+    /// The explanation at the end of the error message.
     pub detail: String,
-    /// Whether it is of a part that the write does not change: then it is a warning, no refusal.
+    /// Whether the write leaves the affected field unchanged. If so, the error is only a warning.
     pub is_unchanged: bool,
 }

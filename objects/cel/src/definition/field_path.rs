@@ -1,8 +1,8 @@
-//! `fieldPath` of a rule: `.spec.name`, `.labels['a.b']`.
+//! Parses the `fieldPath` of a rule, such as `.spec.name` or `.labels['a.b']`.
 
 use serde_json::Value as Json;
 
-/// The path as errors print it; `None` if it is invalid or not in the schema.
+/// Returns the path as errors print it; `None` if it is invalid or not in the schema.
 pub(super) fn normalized(schema: &Json, path: &str) -> Option<String> {
     let mut schema = schema;
     let mut written = String::new();
@@ -31,7 +31,7 @@ pub(super) fn normalized(schema: &Json, path: &str) -> Option<String> {
     Some(written)
 }
 
-/// The text up to the closing quote, with what follows it.
+/// Parses a quoted name up to the closing quote, and returns it with the remaining text.
 fn quoted(text: &str) -> Option<(String, &str)> {
     let mut name = String::new();
     let mut characters = text.char_indices();

@@ -1,4 +1,4 @@
-//! What calls cost at most, and how large their results may be.
+//! Estimates the cost of function calls and the size of their results.
 //!
 //! *Source*: `functionCost` in `checker/cost.go` of cel-go, `EstimateCallCost` in
 //! `pkg/cel/library/cost.go` of k8s.io/apiserver.
@@ -13,13 +13,13 @@ type Estimate = (Range, Option<Range>);
 
 const ONE: Range = Range::fixed(1);
 
-/// The bytes of an address: 4 or 16.
+/// The size of an IP address: 4 or 16 bytes.
 const ADDRESS: Range = Range { min: 4, max: 16 };
 
-/// A pattern that names of Kubernetes are checked by, in characters.
+/// The assumed length, in characters, of a regular expression that validates Kubernetes names.
 const NAME_PATTERN_MAX: f64 = 128.0;
 
-/// Functions that only ask a value for a part of it, or for a fact.
+/// Accessor functions with a nominal cost of 1.
 const NOMINAL: [&str; 38] = [
     "serviceAccount",
     "path",
@@ -75,7 +75,7 @@ impl<'s> Estimator<'s> {
             return (cost + args, size);
         }
         match overload {
-            // One side may be enough, and then the other costs nothing.
+            // The operator may short-circuit, in which case the second operand costs nothing.
             "logical_or" | "logical_and" => (Range { min: costs[0].min, max: args.max }, None),
             "conditional" => self.conditional(expr, call, costs),
             _ => {
@@ -149,7 +149,7 @@ impl<'s> Estimator<'s> {
         (if overload == "add_list" { ONE } else { size.as_text() }, Some(size))
     }
 
-    /// What the extensions of cel-go say of their functions.
+    /// Returns the estimate for the functions of cel-go's list and set extensions.
     ///
     /// *Source*: `ext/lists.go` and `ext/sets.go`.
     fn of_extension(&mut self, call: &'s CallExpr, overload: &str) -> Option<Estimate> {
@@ -190,7 +190,8 @@ impl<'s> Estimator<'s> {
         })
     }
 
-    /// Kubernetes' estimate for the functions that it defines or adds; `None` for others.
+    /// Returns Kubernetes' estimate for the functions that it defines or adds; `None` for other
+    /// functions.
     fn of_kubernetes(&mut self, call: &'s CallExpr, overload: &str) -> Option<Estimate> {
         let has_target = call.target.is_some();
         Some(match call.function.as_str() {
@@ -245,7 +246,7 @@ impl<'s> Estimator<'s> {
         })
     }
 
-    /// Functions that look at each element of a list, or at a text.
+    /// Estimates a function that traverses a list or a string.
     fn over_elements(&mut self, call: &'s CallExpr) -> Estimate {
         let size = self.target(call);
         match call.target.as_ref().and_then(|target| self.element_size(target)) {
@@ -256,7 +257,7 @@ impl<'s> Estimator<'s> {
         }
     }
 
-    /// The type and the size of a list's elements; `None` where the value has no such type.
+    /// Returns the type and size of a list's elements; `None` if the value has no element type.
     fn element_size(&self, list: &Expr) -> Option<(Type, Range)> {
         let parts = self.checked.type_of(list).parts();
         let element = (*parts.first()?).clone();
@@ -289,7 +290,8 @@ impl<'s> Estimator<'s> {
         (cost, None)
     }
 
-    /// Kubernetes' own types have a fixed size, whatever is in them.
+    /// Estimates `==` on Kubernetes' extension types, most of which have a fixed size regardless of
+    /// their content.
     fn equality(&mut self, call: &'s CallExpr) -> Option<Estimate> {
         let [one, other] = call.args.as_slice() else { return None };
         let (one, of_type) = (self.checked.type_of(one), self.checked.type_of(other));
@@ -308,7 +310,8 @@ fn regex(text: Range, pattern: Range) -> Range {
     (text + ONE).as_text() * pattern.by(PATTERN_FACTOR)
 }
 
-/// How long a text may be after `replace`: the most of the longest, the fewest of the shortest.
+/// Estimates the length of a string after `replace`. The maximum assumes the most and longest
+/// replacements, the minimum the fewest and shortest.
 fn replaced(text: Range, old: Range, new: Range) -> Range {
     let times = |size: u64, one: u64| by_factor(size, 1.0).div_ceil(one.max(1));
     let (most, kept_max) = if old.min == 0 {

@@ -1,4 +1,4 @@
-//! Sizes and costs that are known within limits.
+//! Ranges for estimated sizes and costs.
 
 use std::ops::{Add, Mul};
 
@@ -6,12 +6,12 @@ use crate::price::by_factor;
 use crate::shape::{Shape, ShapeKind};
 use crate::syntax::tree::{Expr, ExprKind, Literal};
 
-/// The least and the most of a size or of a cost, both included.
+/// The inclusive lower and upper bounds of a size or cost.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Range {
-    /// The least.
+    /// The lower bound.
     pub min: u64,
-    /// The most; the largest number where nothing limits it.
+    /// The upper bound; `u64::MAX` if there is no limit.
     pub max: u64,
 }
 
@@ -32,10 +32,10 @@ pub(super) static KEY: Shape = Shape {
 };
 
 impl Range {
-    /// Nothing is known.
+    /// The range of a value about which nothing is known.
     pub(super) const ANY: Range = Range { min: 0, max: u64::MAX };
 
-    /// One number.
+    /// Returns the range that contains only this value.
     pub(super) const fn fixed(value: u64) -> Range {
         Range { min: value, max: value }
     }
@@ -48,7 +48,7 @@ impl Range {
         Range { min: by_factor(self.min, factor), max: by_factor(self.max, factor) }
     }
 
-    /// What going over a text of this size costs.
+    /// Returns the cost of traversing a string of this size.
     pub(super) fn as_text(self) -> Range {
         self.by(crate::price::TEXT_FACTOR)
     }
@@ -79,7 +79,7 @@ impl EntrySizes {
     }
 }
 
-/// The size of what the source spells out.
+/// Returns the size of a literal, or `None` for other expressions.
 pub(super) fn of_literal(expr: &Expr) -> Option<Range> {
     let size = match &expr.kind {
         ExprKind::Literal(Literal::String(text)) => text.chars().count(),

@@ -87,7 +87,7 @@ fn parsed_ip(text: &str) -> Result<IpAddr, Failure> {
     Ok(address)
 }
 
-/// Why a text is not an address, in Go's words.
+/// Returns Go's error message for a text that is not an IP address.
 fn address_fault(text: &str) -> String {
     match text.find(['.', ':']).map(|at| text.as_bytes()[at]) {
         None => "unable to parse IP".to_owned(),
@@ -166,7 +166,7 @@ fn is_link_local_multicast(address: IpAddr) -> bool {
     }
 }
 
-/// Any address that one host has, private ones too.
+/// Returns whether the address is global unicast, which includes private addresses.
 fn is_global_unicast(address: IpAddr) -> bool {
     !(address.is_unspecified()
         || address.is_loopback()

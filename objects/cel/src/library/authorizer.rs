@@ -1,6 +1,6 @@
-//! Questions of access: `authorizer.group("").resource("pods").check("list").allowed()`.
+//! Authorization checks in CEL: `authorizer.group("").resource("pods").check("list").allowed()`.
 //!
-//! The API server answers them; this file only gathers what is asked.
+//! The API server decides them; this file only collects the attributes of each check.
 
 use std::sync::Arc;
 
@@ -13,7 +13,7 @@ use crate::value::extension::access::{Access, Stage};
 pub use crate::value::extension::access::{Asker, Authorizer, Decision, Question};
 use crate::value::{EvalResult, Failure, Value};
 
-/// The value of the variable `authorizer`.
+/// Returns the value of the variable `authorizer`.
 #[must_use]
 pub fn authorizer_value<'a>(authorizer: Arc<dyn Authorizer>) -> Value<'a> {
     let question = Question::default();
@@ -24,7 +24,7 @@ pub fn authorizer_value<'a>(authorizer: Arc<dyn Authorizer>) -> Value<'a> {
     })))
 }
 
-/// The value of `authorizer.requestResource`: a question that has everything but its verb.
+/// Returns the value of `authorizer.requestResource`: a resource check that lacks only its verb.
 #[must_use]
 pub fn resource_check_value<'a>(authorizer: Arc<dyn Authorizer>, question: Question) -> Value<'a> {
     Value::Extended(ExtensionValue::Access(Arc::new(Access {
@@ -80,7 +80,7 @@ fn decision<'v>(arguments: &Arguments<'v, '_>) -> Result<&'v Decision, Failure> 
     }
 }
 
-/// A text that must not be empty.
+/// Returns a string argument, or an error if it is blank.
 fn filled(arguments: &Arguments<'_, '_>, at: usize) -> Result<String, Failure> {
     let text = arguments.text(at)?;
     if !text.trim().is_empty() {

@@ -17,7 +17,8 @@ pub(super) const FUNCTIONS: Functions = &[
     ("uint", to_uint),
 ];
 
-/// Whether the function is one of these: of constants they are computed before the evaluation.
+/// Returns whether the function is a type conversion. Conversions of constants are computed before
+/// the evaluation.
 pub(crate) fn is_conversion(name: &str) -> bool {
     FUNCTIONS.iter().any(|(known, _)| *known == name)
 }

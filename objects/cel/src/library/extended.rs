@@ -4,7 +4,7 @@ use super::{Arguments, Functions};
 use crate::value::extension::ExtensionValue;
 use crate::value::{EvalResult, Failure, Value};
 
-/// Methods that more than one of these types has.
+/// The comparison methods that several extension types share.
 pub(super) const FUNCTIONS: Functions = &[
     ("isGreaterThan", |a| Ok(Value::Bool(ordering(a)?.is_gt()))),
     ("isLessThan", |a| Ok(Value::Bool(ordering(a)?.is_lt()))),
@@ -25,7 +25,7 @@ fn ordering(arguments: &Arguments<'_, '_>) -> Result<std::cmp::Ordering, Failure
     }
 }
 
-/// A value of such a type as the outcome of a function.
+/// Wraps an extension value as the successful result of a function.
 pub(super) fn outcome<'a>(value: ExtensionValue) -> EvalResult<'a> {
     Ok(Value::Extended(value))
 }

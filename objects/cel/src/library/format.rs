@@ -1,4 +1,4 @@
-//! The written forms of Kubernetes: `format.dns1123Label().validate("a")`.
+//! Kubernetes' named string formats: `format.dns1123Label().validate("a")`.
 
 use std::borrow::Cow;
 
@@ -11,10 +11,10 @@ use crate::value::extension::format::{FormatEntry, NamedFormat};
 use crate::value::extension::{ExtensionValue, url};
 use crate::value::{EvalResult, Failure, Value, time};
 
-/// What a pattern counts as whose length is not known, in characters.
+/// The length, in characters, that is assumed for a pattern whose length is unknown.
 pub(crate) const NAMED_REGEX_SIZE: u64 = 128;
 
-/// The forms, with the lengths of the patterns that Kubernetes counts their costs by.
+/// The named formats, each with the pattern length from which Kubernetes computes its cost.
 const ROWS: [FormatEntry; 13] = [
     ("dns1123Label", formats::dns_label, 30),
     ("dns1123Subdomain", formats::dns_subdomain, 60),
@@ -58,7 +58,8 @@ fn known<'a>(name: &str) -> EvalResult<'a> {
     named(name).map_or_else(|| Err(Failure::no_overload()), outcome)
 }
 
-/// A prefix of generated names may end with a dash: something follows it.
+/// Appends a letter in place of a trailing dash, because a `generateName` prefix may end with a
+/// dash.
 fn completed(prefix: &str) -> Cow<'_, str> {
     match prefix.strip_suffix('-') {
         Some(rest) if !rest.is_empty() => Cow::Owned(format!("{rest}a")),
@@ -85,7 +86,8 @@ fn is_time(text: &str) -> bool {
     time::parse_date_or_moment(text).is_some()
 }
 
-/// What is wrong with a text, none where it has the form.
+/// Returns the format violations of a string as an optional list, which is `none` if the string is
+/// valid.
 fn validate<'a>(arguments: &Arguments<'_, 'a>) -> EvalResult<'a> {
     let Value::Extended(ExtensionValue::Format(format)) = arguments.get(0)? else {
         return Err(Failure::no_overload());

@@ -1,11 +1,11 @@
-//! Functions on lists, those on sets among them.
+//! Functions on lists, including the set functions.
 
 use std::cmp::Ordering;
 
 use super::{Arguments, Functions, operators};
 use crate::value::{EvalResult, Failure, Key, List, Value, compare, equal};
 
-/// The longest list that `lists.range` makes.
+/// The maximum length of a list that `lists.range` creates.
 const RANGE_MAX: i64 = 1_000_000;
 
 pub(super) const FUNCTIONS: Functions = &[
@@ -98,7 +98,8 @@ fn sum<'a>(arguments: &Arguments<'_, 'a>) -> EvalResult<'a> {
     }))
 }
 
-/// The element that no other one beats; `worse` is how one compares that is beaten.
+/// Returns the minimum or maximum of a list. The current best element is replaced when it compares
+/// as `worse` to the next element.
 fn extreme<'a>(arguments: &Arguments<'_, 'a>, name: &str, worse: Ordering) -> EvalResult<'a> {
     let mut best: Option<Value<'a>> = None;
     for element in arguments.list(0)?.iter() {
@@ -152,7 +153,7 @@ fn push_flat<'a>(list: &List<'a>, levels: i64, flat: &mut Vec<Value<'a>>) {
     }
 }
 
-/// The elements in the order of their keys.
+/// Sorts the elements of a list by their associated keys.
 fn sorted<'a>(list: &List<'a>, keys: &List<'a>) -> EvalResult<'a> {
     let mut pairs: Vec<(Value<'a>, Value<'a>)> = keys.iter().zip(list.iter()).collect();
     if let Some((first, _)) = pairs.first() {

@@ -21,7 +21,7 @@ pub(super) const FUNCTIONS: Functions = &[
     ("@in", is_in),
     ("size", size),
     ("cel.@mapInsert", insert),
-    // The evaluation treats it by itself: its argument may be an error.
+    // The evaluator handles this function specially, because its argument may be an error.
     ("@not_strictly_false", |a| a.get(0).cloned()),
 ];
 
@@ -153,7 +153,7 @@ fn size<'a>(arguments: &Arguments<'_, 'a>) -> EvalResult<'a> {
     }
 }
 
-/// What `transformMap` and `transformMapEntry` build their maps with.
+/// Inserts entries into a map. `transformMap` and `transformMapEntry` build their results with it.
 fn insert<'a>(arguments: &Arguments<'_, 'a>) -> EvalResult<'a> {
     let Value::Map(map) = arguments.get(0)? else { return Err(Failure::no_overload()) };
     with_entries(map.clone(), &arguments.values[1..])

@@ -1,4 +1,4 @@
-//! Values that may be missing.
+//! Functions on CEL's optional values.
 
 use super::{Arguments, Functions};
 use crate::value::{EvalResult, Failure, Value};
@@ -33,7 +33,7 @@ pub(super) const FUNCTIONS: Functions = &[
     ("unwrapOpt", unwrap),
 ];
 
-/// Whether a value is what its type has where nothing was set.
+/// Returns whether a value is the zero value of its type.
 fn is_zero(value: &Value<'_>) -> bool {
     match value {
         Value::Null | Value::Bool(false) | Value::Int(0) | Value::Uint(0) | Value::Duration(0) => {
@@ -49,7 +49,7 @@ fn is_zero(value: &Value<'_>) -> bool {
     }
 }
 
-/// The values of those that have one.
+/// Returns the present values from a list of optionals.
 fn unwrap<'a>(arguments: &Arguments<'_, 'a>) -> EvalResult<'a> {
     let mut found = Vec::new();
     for element in arguments.list(0)?.iter() {

@@ -38,10 +38,11 @@ fn of<'v>(arguments: &Arguments<'v, '_>, at: usize) -> Result<&'v Quantity, Fail
     }
 }
 
-/// The integer that a quantity is, none where it has a fraction or is too large.
+/// Returns the quantity as an integer, or `None` if it has a fraction or is too large.
 fn whole(quantity: &Quantity) -> Option<i64> {
     let value = i64::try_from(quantity.amount().thousandths() / 1000).ok()?;
-    // An amount stops at its largest number; the quantity itself does not.
+    // `amount()` saturates while the quantity does not, so check that the integer equals the
+    // quantity.
     let same = Quantity::parse(&value.to_string()).ok()? == *quantity;
     same.then_some(value)
 }
@@ -53,7 +54,7 @@ fn approximate(quantity: &Quantity) -> f64 {
     }
 }
 
-/// The sum or the difference with a quantity or with an integer.
+/// Adds or subtracts a quantity or an integer.
 fn combined<'a>(
     arguments: &Arguments<'_, 'a>,
     change: fn(&mut Quantity, &Quantity),

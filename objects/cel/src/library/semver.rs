@@ -27,7 +27,8 @@ fn version<'v>(arguments: &Arguments<'v, '_>) -> Result<&'v SemanticVersion, Fai
     }
 }
 
-/// The version of the first argument; the second one allows `v1` and `1.2`.
+/// Parses the first argument as a version. If the second argument is true, forms such as `v1` and
+/// `1.2` are accepted.
 fn parsed(arguments: &Arguments<'_, '_>) -> Result<Result<SemanticVersion, String>, Failure> {
     let text = arguments.text(0)?;
     let lenient = match arguments.values.get(1) {
@@ -38,7 +39,7 @@ fn parsed(arguments: &Arguments<'_, '_>) -> Result<Result<SemanticVersion, Strin
     Ok(if lenient { completed(text).and_then(|text| parse(&text)) } else { parse(text) })
 }
 
-/// The text with three numbers, none of which has zeros before it.
+/// Normalizes a version to three numbers without leading zeros.
 fn completed(text: &str) -> Result<String, String> {
     let text = text.strip_prefix('v').unwrap_or(text);
     let mut parts: Vec<String> = text.splitn(3, '.').map(without_zeros).collect();

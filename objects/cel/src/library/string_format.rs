@@ -1,4 +1,4 @@
-//! `"%s has %d".format([...])`.
+//! String formatting: `"%s has %d".format([...])`.
 //!
 //! *Source*: `ext/formatting.go` of cel-go, in the locale en_US.
 
@@ -11,19 +11,19 @@ use crate::value::{EvalResult, Failure, Value, double_text};
 
 pub(super) const FUNCTIONS: Functions = &[("format", format)];
 
-/// Digits behind the point where the format does not say.
+/// The default number of decimal places.
 const PRECISION: usize = 6;
 const PRECISION_MAX: usize = 1000;
 
 /// A part of a format string.
 pub(crate) enum Clause<'t> {
-    /// Text that stands for itself.
+    /// Literal text, which is copied to the output.
     Text(&'t str),
-    /// `%.2f`: the letter and the digits behind the point.
+    /// A placeholder such as `%.2f`, with its verb and precision.
     Argument(char, usize),
 }
 
-/// Takes a format string apart.
+/// Parses a format string into clauses.
 pub(crate) fn clauses(text: &str) -> Result<Vec<Clause<'_>>, String> {
     let mut clauses = Vec::new();
     let mut rest = text;
@@ -83,7 +83,7 @@ fn format<'a>(arguments: &Arguments<'_, 'a>) -> EvalResult<'a> {
     Ok(Value::text(out))
 }
 
-/// What a clause does not accept.
+/// Returns the error message for an argument type that a clause does not accept.
 pub(crate) fn refusal(letter: char, name: &str) -> String {
     let rule = match letter {
         's' => {
@@ -121,7 +121,7 @@ fn shown(letter: char, precision: usize, value: &Value<'_>) -> Result<String, St
     })
 }
 
-/// An integer in another base, with its sign.
+/// Formats an integer in another base, with its sign.
 fn based(value: &Value<'_>, print: fn(u64) -> String) -> Option<String> {
     match value {
         Value::Int(value) => {
@@ -140,7 +140,7 @@ fn hex(bytes: &[u8], letter: char) -> String {
     })
 }
 
-/// A double, or the text of one that JSON cannot write.
+/// Returns the value of a double, or of one of the strings `NaN`, `Infinity` and `-Infinity`.
 fn number(value: &Value<'_>) -> Option<f64> {
     match value {
         Value::Double(value) => Some(*value),
@@ -163,7 +163,7 @@ fn unusual(value: f64) -> Option<&'static str> {
     }
 }
 
-/// With commas between the thousands.
+/// Formats a double in fixed-point notation, with commas between the thousands.
 fn fixed(value: f64, precision: usize) -> String {
     if let Some(text) = unusual(value) {
         return text.to_owned();
@@ -181,9 +181,10 @@ fn fixed(value: f64, precision: usize) -> String {
     out
 }
 
-/// `1.052033×10⁰³`, as the locale writes it.
+/// Formats a double in the locale's scientific notation: `1.052033×10⁰³`.
 ///
-/// Compat: what the format calls digits behind the point is the least width; there are always six.
+/// Compat: the clause's precision is used as the minimum width; there are always six decimal
+/// places.
 fn scientific(value: f64, width: usize) -> String {
     if let Some(text) = unusual(value) {
         return format!("{text:>width$}");
@@ -230,7 +231,7 @@ fn text(value: &Value<'_>) -> Result<String, String> {
     }
 }
 
-/// A value within a list or a map, as an expression would write it.
+/// Formats an element of a list or map as a CEL literal.
 fn within(value: &Value<'_>) -> Result<String, String> {
     Ok(match value {
         Value::String(text) => quoted(text),

@@ -1,4 +1,4 @@
-//! Functions on texts. Places are counted in code points.
+//! Functions on strings. Positions are counted in code points.
 
 use super::{Arguments, Functions, lists};
 use crate::value::{EvalResult, Failure, Value};
@@ -22,7 +22,7 @@ pub(super) const FUNCTIONS: Functions = &[
     ("jsonpatch.escapeKey", escape_key),
 ];
 
-/// What Go's `strings.TrimSpace` cuts off.
+/// Returns whether Go's `strings.TrimSpace` would trim the character.
 fn is_space(character: char) -> bool {
     character.is_whitespace()
 }
@@ -48,12 +48,13 @@ fn char_at<'a>(arguments: &Arguments<'_, 'a>) -> EvalResult<'a> {
     }
 }
 
-/// Where a text starts in another, counted in code points.
+/// Converts the byte offset of a match to a code point index, or -1 if there is no match.
 fn found<'a>(text: &str, at: Option<usize>) -> Value<'a> {
     at.map_or(Value::Int(-1), |at| int(text[..at].chars().count()))
 }
 
-/// The byte at which the code point of this number starts, the end for those beyond it.
+/// Returns the byte offset of the code point at `index`, or the string's length if `index` is
+/// beyond the end.
 fn byte_at(text: &str, index: usize) -> usize {
     text.char_indices().nth(index).map_or(text.len(), |(at, _)| at)
 }
@@ -109,7 +110,8 @@ fn split<'a>(arguments: &Arguments<'_, 'a>) -> EvalResult<'a> {
     if !separator.is_empty() {
         return Ok(Value::list(text.splitn(count, &**separator).map(Value::text).collect()));
     }
-    // Without a separator every character is a part; the last one has the rest.
+    // With an empty separator, each character becomes an element. The last element holds the
+    // remainder.
     let mut parts = Vec::new();
     let mut rest = &**text;
     while let Some(character) = rest.chars().next() {
@@ -185,7 +187,7 @@ fn quote<'a>(arguments: &Arguments<'_, 'a>) -> EvalResult<'a> {
     Ok(Value::text(quoted))
 }
 
-/// A key as a JSON pointer has it.
+/// Escapes a key for use in a JSON pointer.
 fn escape_key<'a>(arguments: &Arguments<'_, 'a>) -> EvalResult<'a> {
     Ok(Value::text(arguments.text(0)?.replace('~', "~0").replace('/', "~1")))
 }

@@ -1,4 +1,4 @@
-//! Points in time and spans: read, printed, moved, taken apart.
+//! Timestamps and durations: parsing, formatting, arithmetic and accessors.
 
 use jiff::civil::DateTime;
 use jiff::tz::{Offset, TimeZone};
@@ -60,7 +60,7 @@ fn at_second(seconds: i64) -> Moment {
     Moment { nanos: i128::from(seconds) * i128::from(SECOND), offset_seconds: 0 }
 }
 
-/// Whether `timestamp(seconds)` has a value.
+/// Returns whether `timestamp(seconds)` would succeed.
 pub(crate) fn is_timestamp_second(seconds: i64) -> bool {
     is_in_range(&at_second(seconds))
 }
@@ -69,12 +69,12 @@ fn is_in_range(moment: &Moment) -> bool {
     SECONDS.contains(&moment.nanos.div_euclid(SECOND.into()))
 }
 
-/// Whether `timestamp(text)` has a value.
+/// Returns whether `timestamp(text)` would succeed.
 pub(crate) fn is_timestamp(text: &str) -> bool {
     parse_moment(text).is_ok_and(|moment| is_in_range(&moment))
 }
 
-/// A time that is later by this much.
+/// Adds nanoseconds to a timestamp, and fails on overflow.
 pub(super) fn moved<'a>(moment: &Moment, nanos: i128) -> EvalResult<'a> {
     let moved = Moment { nanos: moment.nanos + nanos, ..*moment };
     if is_in_range(&moved) {
@@ -84,7 +84,8 @@ pub(super) fn moved<'a>(moment: &Moment, nanos: i128) -> EvalResult<'a> {
     }
 }
 
-/// What clocks show in the zone that is the second argument: a name, or an offset; UTC without one.
+/// Returns the local time in the zone that the second argument gives by name or offset. The default
+/// is UTC.
 fn local(arguments: &Arguments<'_, '_>) -> Result<DateTime, Failure> {
     let Value::Timestamp(moment) = arguments.get(0)? else { return Err(Failure::no_overload()) };
     if arguments.len() == 1 {
@@ -98,14 +99,15 @@ fn local(arguments: &Arguments<'_, '_>) -> Result<DateTime, Failure> {
     Ok(civil(moment, offset_at(&zone, moment).seconds()))
 }
 
-/// The offset of a zone at a time; at the ends of the calendar, that of the nearest day.
+/// Returns a zone's UTC offset at a timestamp. Outside the supported range, it uses the nearest
+/// supported time.
 fn offset_at(zone: &TimeZone, moment: &Moment) -> Offset {
     let at = jiff::Timestamp::from_nanosecond(moment.nanos);
     let end = if moment.nanos < 0 { jiff::Timestamp::MIN } else { jiff::Timestamp::MAX };
     zone.to_offset(at.unwrap_or(end))
 }
 
-/// `+02:00`, `-2:30` or `02:00`.
+/// Parses a zone offset such as `+02:00`, `-2:30` or `02:00` to seconds.
 fn zone_offset(text: &str) -> Result<i32, Failure> {
     let (hours, minutes) = text.split_once(':').unwrap_or((text, ""));
     let number = |part: &str| {
@@ -113,7 +115,7 @@ fn zone_offset(text: &str) -> Result<i32, Failure> {
             Failure::error(format!("strconv.Atoi: parsing {}: invalid syntax", quoted(part)))
         })
     };
-    // What is further away than any calendar ends at its last day.
+    // Clamp huge offsets to avoid overflow. A time beyond the calendar becomes its last day.
     let (hours_value, minutes) = (number(hours)?.clamp(-100_000, 100_000), number(minutes)?);
     if !(0..=59).contains(&minutes) {
         let message = format!("timezone offset minutes out of range [0, 59]: {text}");

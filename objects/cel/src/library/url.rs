@@ -1,4 +1,4 @@
-//! URLs: `url("https://example.com:80/path?a=b")`, taken apart as Go's `net/url` does.
+//! URLs: `url("https://example.com:80/path?a=b")`, parsed like Go's `net/url`.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -32,7 +32,7 @@ fn url<'v>(arguments: &Arguments<'v, '_>) -> Result<&'v Url, Failure> {
     }
 }
 
-/// What a part of a query means; `None` where its escapes are wrong.
+/// Decodes a key or value of a query; `None` if an escape is invalid.
 fn unescaped(text: &str) -> Option<String> {
     let mut bytes = Vec::with_capacity(text.len());
     let mut rest = text.as_bytes();

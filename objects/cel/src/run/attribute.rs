@@ -1,4 +1,4 @@
-//! Variables, and what is taken of them field by field.
+//! Evaluates variables and their chains of field and index accesses.
 
 use std::sync::Arc;
 
@@ -7,12 +7,12 @@ use crate::environment::VARIABLES;
 use crate::plan::{AccessStep, Attribute, Root, StepKey};
 use crate::value::{EvalResult, Failure, Value, misfit};
 
-/// What a step finds; `None` where an optional one finds nothing.
+/// The result of one access step; `None` if an optional access finds nothing.
 type StepResult<'a> = Result<Option<Value<'a>>, Failure>;
 
 impl<'a> Run<'a, '_> {
-    /// An attribute that stands for itself: it costs one more than its steps. A choice costs what
-    /// its parts do, and so does a test for presence.
+    /// Evaluates an attribute and charges 1 in addition to its steps. A conditional or a presence
+    /// test costs only as much as its parts.
     pub(super) fn charged_attribute(&mut self, attribute: &'a Attribute) -> EvalResult<'a> {
         let outcome = self.attribute(attribute);
         if matches!(outcome, Err(Failure::TooExpensive)) {
@@ -58,7 +58,7 @@ impl<'a> Run<'a, '_> {
             Local::Known(outcome) => return outcome.clone(),
             Local::Waiting(node) => *node,
         };
-        // The value sees the variables that were there when it got its name, not the later ones.
+        // A lazily bound value sees only the variables that were in scope when it was bound.
         let later = self.locals.split_off(place);
         let outcome = self.node(node);
         self.locals.truncate(place);
@@ -98,8 +98,8 @@ impl<'a> Run<'a, '_> {
         }
     }
 
-    /// A field or an element. With `optional`, one that is missing is not an error, and costs
-    /// nothing.
+    /// Accesses one field or element. With `optional`, a missing field or element is not an error
+    /// and costs nothing.
     fn step(&mut self, of: &Value<'a>, step: &'a AccessStep, optional: bool) -> StepResult<'a> {
         let key = match &step.key {
             StepKey::Constant(key) => key.clone(),
@@ -118,7 +118,7 @@ impl<'a> Run<'a, '_> {
     }
 }
 
-/// What a map has for the key, or a list at the index.
+/// Looks up a key in a map or an index in a list.
 fn taken<'a>(of: &Value<'a>, key: &Value<'a>, optional: bool) -> StepResult<'a> {
     let missing = |message: String| if optional { Ok(None) } else { Err(Failure::error(message)) };
     match of {
@@ -137,7 +137,7 @@ fn taken<'a>(of: &Value<'a>, key: &Value<'a>, optional: bool) -> StepResult<'a> 
     }
 }
 
-/// The place in a list that a value names: any number without a fraction.
+/// Converts a value to a list index. Any number without a fraction is accepted.
 pub(crate) fn index(key: &Value<'_>) -> Result<i64, Failure> {
     match key {
         Value::Int(value) => Ok(*value),

@@ -1,4 +1,4 @@
-//! What each call costs while it runs, by the sizes of its arguments.
+//! The runtime cost of each call, computed from the sizes of its arguments.
 //!
 //! *Source*: `interpreter/runtimecost.go` of cel-go, `CallCost` in `pkg/cel/library/cost.go` of
 //! k8s.io/apiserver.
@@ -9,12 +9,13 @@ use crate::price::{by_factor, regex_cost, selector_cost, text_cost};
 use crate::value::extension::ExtensionValue;
 use crate::value::{EvalResult, Value};
 
-/// Making a list, a map, an object.
+/// The costs of constructing a list, a map and an object.
 pub(super) const LIST: u64 = 10;
 pub(super) const MAP: u64 = 30;
 pub(super) const OBJECT: u64 = 40;
 
-/// What `==` costs; of Kubernetes' own types, `!=` is priced by size and `==` is not.
+/// Returns the cost of `==` or `!=`. For Kubernetes' extension types, only `!=` depends on the
+/// size.
 pub(super) fn of_equality(one: &Value<'_>, other: &Value<'_>, is_equals: bool) -> u64 {
     if is_equals && matches!(one, Value::Extended(_)) {
         return 1;
@@ -22,13 +23,13 @@ pub(super) fn of_equality(one: &Value<'_>, other: &Value<'_>, is_equals: bool) -
     text_cost(one.cost_size().min(other.cost_size()))
 }
 
-/// The cost of a call that is priced by its result.
+/// Returns the cost of a call whose cost depends on the size of its result.
 pub(super) fn of_result(call: &CallNode, outcome: &EvalResult<'_>) -> u64 {
     let size = outcome.as_ref().map_or(1, Value::cost_size);
     if call.name == "join" { by_factor(size, 0.2) } else { size.saturating_add(1 + LIST) }
 }
 
-/// The cost of a call; `None` where its result must be known.
+/// Returns the cost of a call; `None` if the cost depends on the result.
 pub(super) fn of_call(call: &CallNode, values: &[Value<'_>]) -> Option<u64> {
     let size = |at: usize| values.get(at).map_or(1, Value::cost_size);
     if call.name == "join" || matches!(call.overload, "list_slice" | "lists_range" | "list_reverse")
@@ -80,7 +81,7 @@ pub(super) fn of_call(call: &CallNode, values: &[Value<'_>]) -> Option<u64> {
     })
 }
 
-/// The costs that the extensions of cel-go bring with them.
+/// Returns the cost of the functions in cel-go's list and set extensions.
 ///
 /// *Source*: `ext/lists.go` and `ext/sets.go`.
 fn of_extension(call: &CallNode, values: &[Value<'_>]) -> Option<u64> {
@@ -89,7 +90,7 @@ fn of_extension(call: &CallNode, values: &[Value<'_>]) -> Option<u64> {
         Some(Value::Int(value)) => u64::try_from(*value).unwrap_or(0),
         _ => 0,
     };
-    // The call itself and the list that it makes.
+    // The base cost: the call itself and the list that it creates.
     let made = 1 + LIST;
     Some(match call.overload {
         "list_flatten" => size(0).saturating_add(made),
@@ -107,7 +108,7 @@ fn of_extension(call: &CallNode, values: &[Value<'_>]) -> Option<u64> {
     })
 }
 
-/// What it costs to compare all elements of a list with each other.
+/// Returns the cost of comparing all elements of a list with each other.
 fn comparisons(list: &Value<'_>) -> u64 {
     let Value::List(list) = list else { return 0 };
     let is_text = matches!(list.get(0), Some(Value::String(_) | Value::Bytes(_)));
@@ -138,7 +139,7 @@ fn of_overload(overload: &str, values: &[Value<'_>]) -> u64 {
     }
 }
 
-/// What it costs to look at every part of a value once.
+/// Returns the cost of traversing a whole value once.
 fn traversal_cost(value: &Value<'_>) -> u64 {
     match value {
         Value::String(text) => text.len() as u64 / 10,

@@ -1,4 +1,4 @@
-//! Shapes from OpenAPI schemas, those of custom resources among them.
+//! Derives shapes from OpenAPI schemas, including the schemas of custom resources.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, LazyLock};
@@ -8,7 +8,7 @@ use serde_json::{Value as Json, json};
 use super::{Fit, ListKind, ObjectShape, Shape, ShapeField, ShapeKind};
 use crate::limits::REQUEST_BYTES_MAX;
 
-/// Bytes of a duration or a time in JSON: the longest, and the shortest of each.
+/// The maximum and minimum sizes of durations and timestamps in JSON, in bytes.
 const TIME_BYTES_MAX: u64 = 32;
 const DURATION_BYTES_MIN: u64 = 3;
 const DATE_BYTES: u64 = 12;
@@ -18,10 +18,11 @@ const TIME_BYTES_MIN: u64 = 21;
 const TEXT_MAX: u64 = REQUEST_BYTES_MAX - 2;
 
 impl Shape {
-    /// The shape that a schema describes, none where expressions do not see the value. `type_name`
-    /// is what messages call the type; `is_resource` adds the fields that every resource has.
+    /// Returns the shape that a schema describes, or `None` if expressions cannot access the value.
+    /// `type_name` is the type's name in messages; `is_resource` adds the fields that every
+    /// resource has.
     ///
-    /// *Shape*: recursion follows the schema, whose depth is the caller's to limit.
+    /// *Shape*: the recursion follows the schema, so the caller must limit the schema's depth.
     #[must_use]
     pub fn from_schema(schema: &Json, type_name: &str, is_resource: bool) -> Option<Arc<Shape>> {
         shape(schema, type_name, is_resource).map(Arc::new)
@@ -97,7 +98,7 @@ fn text(schema: &Json) -> Shape {
     Shape { kind, elements_max, bytes_min, fit: Fit::Unchecked }
 }
 
-/// The bytes of the longest text: a character may take four.
+/// Returns the maximum size of a string in bytes, counting four bytes per character.
 fn text_max(schema: &Json, length: Option<u64>) -> u64 {
     if let Some(length) = length {
         return length.saturating_mul(4);
@@ -149,7 +150,8 @@ fn object(schema: &Json, name: &str, is_resource: bool) -> Option<Shape> {
     })
 }
 
-/// The fields of an object; a resource always has its name and its type.
+/// Returns the properties of an object. A resource always has `kind`, `apiVersion` and the names in
+/// `metadata`.
 fn properties(schema: &Json, is_resource: bool) -> BTreeMap<&String, &Json> {
     static OF_RESOURCES: LazyLock<Json> = LazyLock::new(|| {
         let text = json!({"type": "string"});
@@ -174,7 +176,8 @@ fn properties(schema: &Json, is_resource: bool) -> BTreeMap<&String, &Json> {
     properties
 }
 
-/// The name by which expressions name a field; none where they cannot.
+/// Returns the escaped name by which expressions refer to a field, or `None` if the name cannot be
+/// escaped.
 ///
 /// *Source*: `Escape` in `pkg/cel/escaping.go` of k8s.io/apiserver.
 #[must_use]

@@ -1,10 +1,10 @@
-//! What may follow: the words that a message of the parser lists, in the order of cel-go's grammar.
+//! Sets of expected tokens, which syntax errors list in the order of cel-go's grammar.
 
 use std::fmt;
 
 use super::token::{SyntaxToken, Word};
 
-/// The words by their numbers in the grammar; messages list them in this order.
+/// The token names in grammar order. Error messages list them in this order.
 const ORDER: [&str; 37] = [
     "<EOF>",
     "'['",
@@ -45,11 +45,11 @@ const ORDER: [&str; 37] = [
     "",
 ];
 
-/// A set of words, one bit for each of [`ORDER`].
+/// A set of tokens, with one bit for each entry of [`ORDER`].
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct ExpectedTokens(u64);
 
-/// What an expression starts with.
+/// The tokens that can start an expression.
 pub(crate) const PRIMARY: ExpectedTokens = ExpectedTokens::of(&[
     "'['",
     "'{'",
@@ -68,7 +68,7 @@ pub(crate) const PRIMARY: ExpectedTokens = ExpectedTokens::of(&[
     "IDENTIFIER",
 ]);
 
-/// What may follow an expression.
+/// The tokens that can follow an expression.
 pub(crate) const FOLLOWING: ExpectedTokens = ExpectedTokens::of(&[
     "<EOF>", "'['", "']'", "'}'", "')'", "'.'", "','", "'-'", "'?'", "':'", "'||'", "'&&'", "'=='",
     "'!='", "'<'", "'<='", "'>'", "'>='", "'in'", "'+'", "'*'", "'/'", "'%'",
@@ -103,7 +103,7 @@ impl ExpectedTokens {
         ORDER.iter().enumerate().filter(move |(bit, _)| self.0 & (1 << bit) != 0).map(|(_, w)| *w)
     }
 
-    /// Whether the token is one of them.
+    /// Returns whether the token is in this set.
     pub(crate) fn accepts(self, token: SyntaxToken<'_>) -> bool {
         self.words().any(|word| match token.word {
             Word::Sign => {

@@ -2,7 +2,8 @@
 
 use super::tree::Literal;
 
-/// The text of a quoted literal, escapes resolved; bytes where a `b` is before the quote.
+/// Parses a quoted literal and resolves its escapes. A `b` before the quote makes it a bytes
+/// literal.
 pub(crate) fn unquoted(literal: &str, is_bytes: bool) -> Result<Literal, &'static str> {
     let normal = literal.replace("\r\n", "\n").replace('\r', "\n");
     let text = if is_bytes { &normal[1..] } else { normal.as_str() };
@@ -29,7 +30,7 @@ fn resolved(body: &str, is_bytes: bool) -> Result<Vec<u8>, &'static str> {
     Ok(out)
 }
 
-/// Writes what the escape after a backslash means; returns what follows it.
+/// Decodes the escape sequence after a backslash into `out`, and returns the remaining text.
 fn escape<'t>(text: &'t str, is_bytes: bool, out: &mut Vec<u8>) -> Result<&'t str, &'static str> {
     let Some(letter) = text.chars().next() else {
         return Err("unable to unescape string, found '\\' as last character");
@@ -70,14 +71,15 @@ fn plain_escape(letter: char) -> Option<u8> {
     })
 }
 
-/// An integer, decimal or after `0x`; the minus is part of it, as the smallest one needs it.
+/// Parses a decimal or `0x` integer. The sign is parsed with it, because `i64::MIN` has no positive
+/// counterpart.
 pub(crate) fn int(text: &str, negative: bool) -> Option<i64> {
     let (digits, radix) = text.strip_prefix("0x").map_or((text, 10), |digits| (digits, 16));
     let signed = if negative { format!("-{digits}") } else { digits.to_owned() };
     i64::from_str_radix(&signed, radix).ok()
 }
 
-/// An unsigned integer with its `u`.
+/// Parses an unsigned integer with its `u` suffix.
 pub(crate) fn uint(text: &str) -> Option<u64> {
     let text = text.strip_suffix(['u', 'U'])?;
     match text.strip_prefix("0x") {

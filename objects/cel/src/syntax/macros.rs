@@ -1,7 +1,7 @@
 //! Macros: calls that the parser turns into loops, bindings and presence tests.
 //!
-//! *Source*: `parser/macro.go`, `ext/comprehensions.go` and `ext/bindings.go` of cel-go; costs and
-//! places follow from the trees that these make, so the trees are the same.
+//! *Source*: `parser/macro.go`, `ext/comprehensions.go` and `ext/bindings.go` of cel-go. Costs and
+//! error positions depend on the expanded trees, so the trees are identical to cel-go's.
 
 use super::parser::Parser;
 use super::tree::{
@@ -10,22 +10,22 @@ use super::tree::{
 
 const OVERWRITES: &str = "iteration variable overwrites accumulator variable";
 
-/// What a call was before the expansion that did not happen.
+/// The receiver and arguments of a call that turned out not to be a macro.
 type UnexpandedCall = (Option<Expr>, Vec<Expr>);
 
-/// Which loop a macro writes.
+/// The kind of loop that a macro expands to.
 #[derive(Clone, Copy, PartialEq)]
 enum Loop {
     All,
     Exists,
     ExistsOne,
-    /// A list of transformed elements.
+    /// Builds a list of transformed elements.
     List,
-    /// A list of those that pass.
+    /// Builds a list of the elements that match a predicate.
     Filter,
-    /// A map with the same keys.
+    /// Builds a map with the same keys and transformed values.
     Map,
-    /// A map of the entries that the transformation gives.
+    /// Builds a map from the entries that the transformation returns.
     Entries,
 }
 
@@ -66,7 +66,7 @@ pub(super) fn expand(
 
 struct Builder<'p, 's> {
     parser: &'p mut Parser<'s>,
-    /// Where the macro stands: all nodes that it adds lie there.
+    /// The source position of the macro call, which all generated nodes share.
     place: u32,
 }
 
@@ -181,7 +181,7 @@ impl Builder<'_, '_> {
         [initial, condition, step, self.call("_==_", vec![count, one])]
     }
 
-    /// Loops that build a list or a map, of all elements or of those that pass a filter.
+    /// Builds the parts of a loop that collects a list or map, with an optional filter.
     fn gathering(&mut self, kind: Loop, mut names: Vec<Expr>, mut body: Vec<Expr>) -> [Expr; 4] {
         let transform =
             if kind == Loop::Filter { names.remove(0) } else { body.remove(body.len() - 1) };
@@ -205,7 +205,8 @@ impl Builder<'_, '_> {
         [initial, condition, step, self.accumulator()]
     }
 
-    /// A loop over nothing that names a value for its result.
+    /// Builds a loop over an empty list whose only purpose is to bind a name for the result
+    /// expression.
     fn binding(&mut self, name: String, value: Expr, result: Expr) -> Expr {
         let fold = Comprehension {
             range: self.list(Vec::new()),
@@ -228,7 +229,7 @@ impl Builder<'_, '_> {
         self.binding(name, args.remove(1), result)
     }
 
-    /// The list by the values of an expression: a binding, so that the list is computed once.
+    /// Expands `sortBy`. The list is bound to a variable so that it is computed only once.
     fn sort_by(&mut self, target: Expr, args: Vec<Expr>) -> Expr {
         const INPUT: &str = "@__sortBy_input__";
         if matches!(target.kind, ExprKind::Literal(_) | ExprKind::Map(_) | ExprKind::Struct(_)) {
@@ -263,7 +264,7 @@ impl Builder<'_, '_> {
         self.call("_?_:_", vec![has_value, mapped, none])
     }
 
-    /// The same tree with nodes of its own, at the same places.
+    /// Copies a tree, giving the copy new node IDs at the same source positions.
     fn copy(&mut self, expr: &Expr) -> Expr {
         let mut copy = expr.clone();
         let mut nodes = vec![&mut copy];

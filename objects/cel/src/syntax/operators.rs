@@ -1,12 +1,12 @@
-//! The operators: how close they bind, and how long chains of them become trees.
+//! Binary operators: their precedence, and how long chains of them become trees.
 
 use super::token::{SyntaxToken, Word};
 use super::tree::{CallExpr, Expr, ExprKind, Id};
 
-/// `||` and `&&` bind at most so close.
+/// The highest precedence of the logical operators `||` and `&&`.
 pub(super) const LOGIC: u8 = 2;
 
-/// The function of an operator, and how close it binds.
+/// Returns the function name and the precedence of an operator token.
 pub(super) fn operator(token: SyntaxToken<'_>) -> Option<(&'static str, u8)> {
     if token.word != Word::Sign {
         return None;
@@ -30,7 +30,7 @@ pub(super) fn operator(token: SyntaxToken<'_>) -> Option<(&'static str, u8)> {
     })
 }
 
-/// A balanced tree of the terms, whose inner nodes are the operators in their order.
+/// Builds a balanced tree of the terms, whose inner nodes are the operators in source order.
 pub(super) fn balanced(function: &str, ids: &[Id], terms: &mut impl Iterator<Item = Expr>) -> Expr {
     if ids.is_empty() {
         return terms.next().expect("there is one term more than operators");
@@ -42,7 +42,7 @@ pub(super) fn balanced(function: &str, ids: &[Id], terms: &mut impl Iterator<Ite
     Expr { id: ids[middle], kind: ExprKind::Call(Box::new(call)) }
 }
 
-/// Names that are kept for the language; fields may have them.
+/// Returns whether a name is a reserved word. Fields may still have such names.
 pub(crate) fn is_reserved(name: &str) -> bool {
     matches!(
         name,

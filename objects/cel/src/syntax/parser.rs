@@ -1,8 +1,8 @@
-//! The parser: from tokens to a syntax tree, by the grammar of cel-go.
+//! The parser, which builds a syntax tree from tokens according to cel-go's grammar.
 //!
-//! Invariant: after a mistake it goes on where ANTLR, the generator of that parser, does, so that
-//! the messages are the same; until a word fits again it reports nothing more. Recursion is bounded
-//! by [`limits::NESTING_MAX`].
+//! Invariant: after a syntax error it resumes where ANTLR, cel-go's parser generator, does, so that
+//! the messages are the same. It reports no further error until a token matches again. Recursion is
+//! bounded by [`limits::NESTING_MAX`].
 
 use super::expected::{ExpectedTokens, FOLLOWING, PRIMARY};
 use super::operators::{LOGIC, balanced, is_reserved, operator};
@@ -14,23 +14,23 @@ use super::tree::{
 use super::{literal, macros};
 use crate::limits;
 
-/// A parsed expression with the places of its nodes.
+/// A parsed expression with the source positions of its nodes.
 #[derive(Clone, Debug)]
 pub(crate) struct ParsedExpression {
     pub(crate) root: Expr,
     pub(crate) source: SourceText,
-    /// By node id, the code points before it.
+    /// The source offset of each node in code points, indexed by node ID.
     pub(crate) places: Vec<u32>,
 }
 
 impl ParsedExpression {
-    /// A problem at a node.
+    /// Creates an error at the position of a node.
     pub(crate) fn problem(&self, id: Id, message: impl Into<String>) -> Problem {
         self.source.problem(self.places[id as usize], message)
     }
 }
 
-/// The expression is nested too deep to go on; the problem is noted.
+/// Aborts parsing because the expression is nested too deeply. The error has already been recorded.
 #[derive(Debug)]
 pub(crate) struct Stop;
 
@@ -40,9 +40,9 @@ pub(crate) struct Parser<'s> {
     source: &'s SourceText,
     tokens: Vec<SyntaxToken<'s>>,
     at: usize,
-    /// How many expressions are around this place.
+    /// The current nesting depth of expressions.
     depth: usize,
-    /// Whether no word has fitted since the last mistake.
+    /// Whether the parser is recovering: no token has matched since the last error.
     recovers: bool,
     /// Whether `cel.bind` is a macro.
     pub(super) binds: bool,
@@ -50,7 +50,7 @@ pub(crate) struct Parser<'s> {
     pub(super) problems: Vec<Problem>,
 }
 
-/// Parses an expression and expands its macros, `cel.bind` among them where `binds` says so.
+/// Parses an expression and expands its macros. `cel.bind` is expanded only if `binds` is set.
 pub(crate) fn parse(text: &str, binds: bool) -> Result<ParsedExpression, CompileError> {
     let source = SourceText::new(text);
     let length = text.chars().count();
@@ -93,7 +93,7 @@ impl<'s> Parser<'s> {
         self.tokens[(self.at + 1).min(self.tokens.len() - 1)]
     }
 
-    /// The word here, which fits.
+    /// Consumes the current token as a match, which ends error recovery.
     fn next(&mut self) -> SyntaxToken<'s> {
         self.recovers = false;
         self.skip()
@@ -115,8 +115,8 @@ impl<'s> Parser<'s> {
         self.peek().is(sign).then(|| self.next())
     }
 
-    /// Passes over `sign`, where it must be: also over one wrong word before it, and over nothing
-    /// where the word here is one of those that follow it.
+    /// Consumes the required token `sign`. Recovers by skipping one extra token before it, or by
+    /// assuming that it is missing if the current token is in `then`.
     fn expect(
         &mut self,
         sign: &'static str,
@@ -135,12 +135,12 @@ impl<'s> Parser<'s> {
         self.unexpected(expected).then(|| self.next())
     }
 
-    /// Passes over a comma; false where another element follows it.
+    /// Consumes a comma, if there is one. Returns false if another element follows it.
     fn is_last_element(&mut self) -> bool {
         self.accept(",").is_none() || !PRIMARY.and(&["'?'"]).accepts(self.peek())
     }
 
-    /// The closing bracket of a list, a map or an object; one comma may stand before it.
+    /// Consumes the closing bracket of a list, map or object. One trailing comma may precede it.
     fn close(&mut self, sign: &'static str, name: &'static str) {
         let after_comma = self.at > 0 && self.tokens[self.at - 1].is(",");
         let comma: &[&str] = if after_comma { &[] } else { &["','"] };
@@ -154,7 +154,8 @@ impl<'s> Parser<'s> {
         }
     }
 
-    /// Notes that the word here is wrong. It is skipped where the one after it would do: true.
+    /// Reports the current token as unexpected. If the next token is an expected one, skips the
+    /// current token and returns true.
     fn unexpected(&mut self, expected: ExpectedTokens) -> bool {
         let (token, after) = (self.peek(), self.after());
         let passes = token.word != Word::End && expected.accepts(after);
@@ -166,7 +167,7 @@ impl<'s> Parser<'s> {
         passes
     }
 
-    /// Notes a mistake, unless it follows from one that is noted.
+    /// Records a syntax error, unless the parser is still recovering from an earlier error.
     fn complain(&mut self, token: SyntaxToken<'s>, message: String) {
         if !self.recovers {
             let message = format!("Syntax error: {message}");
@@ -175,7 +176,7 @@ impl<'s> Parser<'s> {
         self.recovers = true;
     }
 
-    /// Takes the place of an invalid expression.
+    /// Skips an invalid expression and returns a placeholder node.
     fn nothing(&mut self) -> Expr {
         self.skip_to(FOLLOWING);
         let place = self.peek().offset;
@@ -196,13 +197,13 @@ impl<'s> Parser<'s> {
         Expr { id: self.id(place), kind }
     }
 
-    /// Notes a problem that does not stop the parser; the node stands in for what was wrong.
+    /// Records an error that does not stop the parser, and returns a placeholder node.
     pub(super) fn report(&mut self, place: u32, message: impl Into<String>) -> Expr {
         self.problems.push(self.source.problem(place, message));
         self.node(place, ExprKind::Literal(Literal::Null))
     }
 
-    /// `condition ? one : other`, or what binds closer.
+    /// Parses a conditional (`condition ? one : other`) or any expression of higher precedence.
     fn expr(&mut self) -> Parse<Expr> {
         self.depth += 1;
         if self.depth > limits::NESTING_MAX {
@@ -226,7 +227,7 @@ impl<'s> Parser<'s> {
         Ok(whole)
     }
 
-    /// Operands with the operators between them that bind at least as close as `level`.
+    /// Parses a chain of binary operators whose precedence is at least `level`.
     fn operators(&mut self, level: u8) -> Parse<Expr> {
         let mut left = self.unary()?;
         while let Some((function, binds)) = operator(self.peek()).filter(|(_, b)| *b >= level) {
@@ -242,7 +243,8 @@ impl<'s> Parser<'s> {
         Ok(left)
     }
 
-    /// Terms joined by `||` or by `&&`, as a balanced tree: a long rule makes no deep one.
+    /// Parses terms joined by `||` or by `&&` into a balanced tree, so that a long rule does not
+    /// produce a deep tree.
     fn logic(&mut self, function: &str, binds: u8, first: Expr) -> Parse<Expr> {
         let mut terms = vec![first];
         let mut ids = Vec::new();
@@ -254,13 +256,14 @@ impl<'s> Parser<'s> {
         Ok(balanced(function, &ids, &mut terms.into_iter()))
     }
 
-    /// `!` and `-`, any number of one of them, before a member.
+    /// Parses a member expression with any number of leading `!`, or of leading `-`.
     fn unary(&mut self) -> Parse<Expr> {
         let first = self.peek();
         let Some(function) = [("!", "!_"), ("-", "-_")].iter().find(|(s, _)| first.is(s)) else {
             return self.member();
         };
-        // A minus before a number belongs to it: the smallest integer has no positive one.
+        // A minus before a number is part of the literal, because the smallest integer has no
+        // positive counterpart.
         if first.is("-") && matches!(self.after().word, Word::Int | Word::Float) {
             return self.member();
         }
@@ -276,7 +279,7 @@ impl<'s> Parser<'s> {
         Ok(self.call(id, function.1, None, vec![operand]))
     }
 
-    /// A primary with its fields, methods and indices.
+    /// Parses a primary expression with its field selections, method calls and indexes.
     fn member(&mut self) -> Parse<Expr> {
         let mut target = self.primary()?;
         loop {
@@ -339,7 +342,7 @@ impl<'s> Parser<'s> {
         Ok(self.call(id, function, None, vec![target, index]))
     }
 
-    /// What stands between the parentheses of a call, with the closing one.
+    /// Parses the arguments of a call, including the closing parenthesis.
     fn arguments(&mut self) -> Parse<Vec<Expr>> {
         let mut args = Vec::new();
         if self.accept(")").is_some() {
@@ -357,7 +360,7 @@ impl<'s> Parser<'s> {
         }
     }
 
-    /// Notes that neither an expression starts here nor one of the other words is here.
+    /// Reports an error unless the current token starts an expression or is in `others`.
     fn start(&mut self, others: &[&'static str]) {
         let expected = PRIMARY.and(others);
         if !expected.accepts(self.peek()) {
@@ -390,7 +393,7 @@ impl<'s> Parser<'s> {
         }
     }
 
-    /// A number with its minus; nothing else may have a sign after another one.
+    /// Parses a negative number. Nothing else is allowed when one sign follows another.
     fn negative(&mut self, sign: SyntaxToken<'s>) -> Expr {
         let number = self.peek();
         if sign.is("-") && matches!(number.word, Word::Int | Word::Float) {
@@ -402,7 +405,7 @@ impl<'s> Parser<'s> {
         self.nothing()
     }
 
-    /// A number or a quoted text; `start` is the minus where there is one.
+    /// Parses a number or quoted literal. `start` is the minus sign, if there is one.
     fn constant(&mut self, start: SyntaxToken<'s>, token: SyntaxToken<'s>, negative: bool) -> Expr {
         let text = token.text;
         let value = match token.word {
@@ -433,7 +436,7 @@ impl<'s> Parser<'s> {
         self.name(name, Some(dot))
     }
 
-    /// A variable, a function call or an object with its type's name.
+    /// Parses a variable, a function call, or an object literal that starts with its type name.
     fn name(&mut self, name: SyntaxToken<'s>, dot: Option<SyntaxToken<'s>>) -> Parse<Expr> {
         if let Some(open) = self.object_brace() {
             return self.object(name, dot, open);
@@ -456,7 +459,7 @@ impl<'s> Parser<'s> {
         Ok(self.node(name.offset, ExprKind::Ident(text)))
     }
 
-    /// Where `{` follows the dotted name that goes on here: the index of that token.
+    /// Returns the index of the `{` token if one follows the current dotted name.
     fn object_brace(&self) -> Option<usize> {
         let mut at = self.at;
         while self.tokens[at].is(".") && self.tokens.get(at + 1)?.word == Word::Identifier {
@@ -540,7 +543,7 @@ impl<'s> Parser<'s> {
         Ok(Expr { id, kind: ExprKind::Map(entries) })
     }
 
-    /// A call, or what the macro of that name makes of it.
+    /// Builds a call node, or expands the call if it is a macro.
     fn call(&mut self, id: Id, function: &str, target: Option<Expr>, args: Vec<Expr>) -> Expr {
         match macros::expand(self, id, function, target, args) {
             Ok(expanded) => expanded,

@@ -1,12 +1,13 @@
-//! A tree as text again: what the parser makes the same tree of, macros expanded or not.
+//! Prints a syntax tree as text that parses to the same tree.
 //!
-//! Only tests need it: expressions are kept as they were written.
+//! Only tests need it, because expressions are stored as they were written.
 
 use std::fmt::Write as _;
 
 use super::tree::{CallExpr, Expr, ExprKind, Literal};
 
-/// Writes an expression without comprehensions; `None` where it has one, as only macros make those.
+/// Prints an expression. Returns `None` if it contains a comprehension, which only macros can
+/// create.
 pub(crate) fn print(expr: &Expr) -> Option<String> {
     let mut out = String::new();
     write(expr, &mut out)?;
@@ -85,7 +86,8 @@ fn write_call(call: &CallExpr, out: &mut String) -> Option<()> {
             }
         }
         ("!_" | "-_", [operand]) => {
-            // A minus before a number would be part of it.
+            // Parenthesize the operand, because a minus directly before a number would be part of
+            // the literal.
             out.push('(');
             out.push_str(operator);
             out.push('(');
@@ -124,7 +126,7 @@ fn write_literal(literal: &Literal, out: &mut String) {
         Literal::Bool(value) => write!(out, "{value}"),
         Literal::Int(value) => write!(out, "{value}"),
         Literal::Uint(value) => write!(out, "{value}u"),
-        // An exponent makes it a double, whatever it is.
+        // The exponent makes the literal a double, even for a whole number.
         Literal::Double(value) => write!(out, "{value:e}"),
         Literal::String(text) => {
             out.push('"');

@@ -1,12 +1,12 @@
-//! The text of an expression, and the problems found in it as cel-go shows them: the place, the
-//! line and a caret under the column.
+//! The source text of an expression, and its errors formatted as in cel-go: the position, the
+//! source line and a caret under the column.
 
 use std::fmt::Write as _;
 
-/// Longer lines are not shown under a message.
+/// The maximum length of a source line that is shown under an error message.
 const SHOWN_LINE_BYTES_MAX: usize = 16_384;
 
-/// Problems beyond these are counted, not shown.
+/// The maximum number of errors shown. Further errors are only counted.
 const SHOWN_PROBLEMS_MAX: usize = 100;
 
 /// The text of one expression.
@@ -15,27 +15,29 @@ pub(crate) struct SourceText {
     text: String,
 }
 
-/// One thing wrong with an expression, at a line (from 1) and a column (code points, from 0).
+/// One error in an expression, at a line (from 1) and a column (code points, from 0).
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Problem {
     /// The line, from 1.
     pub line: u32,
-    /// Code points before the place in its line.
+    /// The column in code points, from 0.
     pub column: u32,
-    /// What is wrong, in the words of cel-go.
+    /// The error message, as cel-go words it.
     pub message: String,
 }
 
-/// Why an expression is not one: all its problems, shown with the lines they are in.
+/// The reason why an expression does not compile: all its errors, formatted with their source
+/// lines.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct CompileError {
-    /// The problems, by their places; none where a constant cannot be computed.
+    /// The errors, sorted by position; empty if the failure is a constant that cannot be computed.
     pub problems: Vec<Problem>,
     shown: String,
 }
 
 impl CompileError {
-    /// A constant that has no value: `int("a")`. It has no place.
+    /// Creates the error for a constant that cannot be computed, such as `int("a")`. It has no
+    /// position.
     pub(crate) fn of_constant(message: String) -> CompileError {
         CompileError { problems: Vec::new(), shown: message }
     }
@@ -58,7 +60,7 @@ impl SourceText {
         &self.text
     }
 
-    /// A problem at a place that is counted in code points.
+    /// Creates an error at an offset in code points.
     pub(crate) fn problem(&self, offset: u32, message: impl Into<String>) -> Problem {
         let (mut line, mut column) = (1, 0);
         for character in self.text.chars().take(offset as usize) {
@@ -72,12 +74,12 @@ impl SourceText {
         Problem { line, column, message: message.into() }
     }
 
-    /// A problem of the whole expression, which has no place: cel-go shows it as -1:0.
+    /// Creates an error about the whole expression. It has no position, which cel-go shows as -1:0.
     pub(crate) fn problem_without_place(message: impl Into<String>) -> Problem {
         Problem { line: 0, column: 0, message: message.into() }
     }
 
-    /// The error that shows the problems, sorted by their places.
+    /// Combines the errors into one compile error, sorted by position.
     pub(crate) fn error(&self, mut problems: Vec<Problem>) -> CompileError {
         problems.sort_by_key(|problem| (problem.line, problem.column));
         let hidden = problems.len().saturating_sub(SHOWN_PROBLEMS_MAX);

@@ -1,14 +1,14 @@
-//! The words of an expression: the lexer, whose positions count code points as users do.
+//! The lexer. Token positions count code points, as users do.
 //!
-//! Invariant: every character of the source is in a token, in white space, in a comment, or
-//! reported as one that nothing starts with.
+//! Invariant: every character of the source is in a token, in white space or in a comment, or is
+//! reported as unrecognized.
 
 use super::source::{Problem, SourceText};
 
-/// What kind of word a token is. Names are those that cel-go's messages show.
+/// The kind of a token. The names follow cel-go's error messages.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Word {
-    /// An operator or a bracket; `in`, `true`, `false` and `null` count as such.
+    /// An operator, a bracket, or one of the keywords `in`, `true`, `false` and `null`.
     Sign,
     Identifier,
     /// A name in backticks.
@@ -21,17 +21,17 @@ pub(crate) enum Word {
     End,
 }
 
-/// A word with its place.
+/// A token with its source position.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct SyntaxToken<'s> {
     pub(crate) word: Word,
     pub(crate) text: &'s str,
-    /// Code points before it.
+    /// The token's offset in the source, in code points.
     pub(crate) offset: u32,
 }
 
 impl SyntaxToken<'_> {
-    /// Whether this is the operator, bracket or keyword `sign`.
+    /// Returns whether this token is the operator, bracket or keyword `sign`.
     pub(crate) fn is(&self, sign: &str) -> bool {
         self.word == Word::Sign && self.text == sign
     }
@@ -97,7 +97,8 @@ impl<'s> Lexer<'s> {
         }
     }
 
-    /// The longest word here and its bytes, or the bytes that start none.
+    /// Returns the kind and byte length of the longest token here, or the byte length of the
+    /// invalid input.
     fn word(&self) -> Result<(Word, usize), usize> {
         let text = self.rest;
         let first = text.chars().next().unwrap_or(' ');
@@ -122,7 +123,8 @@ impl<'s> Lexer<'s> {
     }
 }
 
-/// How far a text goes that starts no token: one character, or two where it began an operator.
+/// Returns the byte length of input that starts no token: one character, or two if the first could
+/// begin an operator.
 fn unknown(text: &str) -> usize {
     let first = text.chars().next().map_or(0, char::len_utf8);
     let second = text[first..].chars().next().map_or(0, char::len_utf8);
@@ -168,7 +170,7 @@ fn with_unsigned_mark(text: &str, bytes: usize) -> (Word, usize) {
     if marked { (Word::Uint, bytes + 1) } else { (Word::Int, bytes) }
 }
 
-/// The bytes of `e+12` at the start of the text, 0 where there is no exponent.
+/// Returns the byte length of an exponent such as `e+12` at the start of the text, or 0.
 fn exponent(text: &str) -> usize {
     let Some(rest) = text.strip_prefix(['e', 'E']) else { return 0 };
     let signed = rest.starts_with(['+', '-']);
@@ -176,7 +178,8 @@ fn exponent(text: &str) -> usize {
     if digits == 0 { 0 } else { 1 + usize::from(signed) + digits }
 }
 
-/// A string or bytes literal at the start of the text; `None` where no quote opens one.
+/// Scans a string or bytes literal at the start of the text. Returns `None` if no literal starts
+/// there.
 fn literal_text(text: &str) -> Option<Result<(Word, usize), usize>> {
     let bytes = text.as_bytes();
     let mut at = 0;
@@ -193,15 +196,15 @@ fn literal_text(text: &str) -> Option<Result<(Word, usize), usize>> {
         if long { long_end(bytes, body, triple, raw) } else { short_end(bytes, body, quote, raw) };
     match end {
         Ok(end) => Some(Ok((word, end))),
-        // `""` followed by a third quote that closes nothing is an empty string.
+        // An unterminated triple quote is read as the empty string `""`.
         Err(_) if long => Some(Ok((word, at + 2))),
-        // A prefix letter is a name where no string follows it.
+        // A prefix letter is an identifier if no valid string follows it.
         Err(_) if at > 0 => None,
         Err(wrong) => Some(Err(char_end(text, wrong))),
     }
 }
 
-/// The end of the character that starts at or around `at`.
+/// Returns the end offset of the character that contains byte `at`.
 fn char_end(text: &str, at: usize) -> usize {
     (at + 1..=text.len()).find(|end| text.is_char_boundary(*end)).unwrap_or(text.len())
 }
@@ -227,7 +230,7 @@ fn short_end(bytes: &[u8], mut at: usize, quote: u8, raw: bool) -> Result<usize,
     Err(bytes.len())
 }
 
-/// The bytes of the character or of the escape sequence at `at`.
+/// Returns how many bytes to advance over the character or escape sequence at `at`.
 fn step(bytes: &[u8], at: usize, raw: bool) -> Result<usize, usize> {
     if raw || bytes[at] != b'\\' {
         return Ok(1);

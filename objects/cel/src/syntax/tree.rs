@@ -1,22 +1,22 @@
-//! The syntax tree: what the parser builds, macros already expanded into [`Comprehension`]s.
+//! The syntax tree that the parser builds, with macros already expanded into [`Comprehension`]s.
 //!
-//! Invariant: every node has an id of its own, by which places, types and sizes are found. No node
-//! lies deeper than [`crate::limits::TREE_DEPTH_MAX`], so that recursion over a tree is bounded.
+//! Invariant: every node has a unique ID, which indexes its position, type and size. No node is
+//! deeper than [`crate::limits::TREE_DEPTH_MAX`], so recursion over a tree is bounded.
 
-/// The number of a node in its tree.
+/// The ID of a node, unique within its tree.
 pub(crate) type Id = u32;
 
-/// The variable in which comprehensions gather their result; no source text can name it.
+/// The variable in which comprehensions accumulate their result. Source text cannot refer to it.
 pub(crate) const ACCUMULATOR: &str = "@result";
 
-/// A node.
+/// A node of the syntax tree.
 #[derive(Clone, Debug, PartialEq)]
 pub(crate) struct Expr {
     pub(crate) id: Id,
     pub(crate) kind: ExprKind,
 }
 
-/// What a node is.
+/// The kind of a syntax node, with its contents.
 #[derive(Clone, Debug, PartialEq)]
 pub(crate) enum ExprKind {
     Literal(Literal),
@@ -41,7 +41,8 @@ pub(crate) enum Literal {
     Bytes(Vec<u8>),
 }
 
-/// `operand.field`, or with `test_only` what `has(operand.field)` asks.
+/// A field selection `operand.field`, or the presence test `has(operand.field)` if `test_only` is
+/// set.
 #[derive(Clone, Debug, PartialEq)]
 pub(crate) struct Select {
     pub(crate) operand: Expr,
@@ -57,7 +58,7 @@ pub(crate) struct CallExpr {
     pub(crate) args: Vec<Expr>,
 }
 
-/// An element of a list; an optional one (`[?x]`) is left out where it has no value.
+/// An element of a list literal. An optional element (`[?x]`) is omitted if it has no value.
 #[derive(Clone, Debug, PartialEq)]
 pub(crate) struct Element {
     pub(crate) value: Expr,
@@ -72,14 +73,14 @@ pub(crate) struct MapEntry {
     pub(crate) optional: bool,
 }
 
-/// `Name{field: value}`.
+/// An object literal: `Name{field: value}`.
 #[derive(Clone, Debug, PartialEq)]
 pub(crate) struct Struct {
     pub(crate) name: String,
     pub(crate) fields: Vec<StructField>,
 }
 
-/// A field of a [`Struct`]; the id is that of its colon.
+/// A field of a [`Struct`]. Its ID refers to the position of the field's colon.
 #[derive(Clone, Debug, PartialEq)]
 pub(crate) struct StructField {
     pub(crate) id: Id,
@@ -93,7 +94,7 @@ pub(crate) struct StructField {
 pub(crate) struct Comprehension {
     pub(crate) range: Expr,
     pub(crate) variable: String,
-    /// The value's name where the loop names both, key and value.
+    /// The name of the value variable, in a loop that names both key and value.
     pub(crate) second: Option<String>,
     pub(crate) accumulator: String,
     pub(crate) initial: Expr,
@@ -103,7 +104,8 @@ pub(crate) struct Comprehension {
 }
 
 impl Comprehension {
-    /// Whether this only names a value (`cel.bind`, `optMap`): it loops over nothing.
+    /// Returns whether the comprehension only binds a name (`cel.bind`, `optMap`) and iterates over
+    /// nothing.
     pub(crate) fn is_binding(&self) -> bool {
         matches!(&self.range.kind, ExprKind::List(elements) if elements.is_empty())
             && self.condition.kind == ExprKind::Literal(Literal::Bool(false))
@@ -112,7 +114,8 @@ impl Comprehension {
 }
 
 impl Expr {
-    /// The dotted name that the node spells, if it is one.
+    /// Returns the node as a dotted name, if it consists only of an identifier and field
+    /// selections.
     pub(crate) fn qualified_name(&self) -> Option<String> {
         match &self.kind {
             ExprKind::Ident(name) => Some(name.clone()),
@@ -124,7 +127,7 @@ impl Expr {
         }
     }
 
-    /// The nodes right below this one.
+    /// Returns the direct children of this node.
     pub(crate) fn children(&self) -> Vec<&Expr> {
         match &self.kind {
             ExprKind::Literal(_) | ExprKind::Ident(_) => Vec::new(),
@@ -141,7 +144,7 @@ impl Expr {
         }
     }
 
-    /// The same, to be changed.
+    /// Returns mutable references to the direct children of this node.
     pub(crate) fn children_mut(&mut self) -> Vec<&mut Expr> {
         match &mut self.kind {
             ExprKind::Literal(_) | ExprKind::Ident(_) => Vec::new(),
@@ -164,7 +167,7 @@ impl Expr {
         }
     }
 
-    /// Whether a node lies deeper than `max`.
+    /// Returns whether any node is deeper than `max`.
     pub(crate) fn is_deeper_than(&self, max: usize) -> bool {
         let mut nodes = vec![(self, 1)];
         while let Some((node, depth)) = nodes.pop() {

@@ -2,7 +2,7 @@
 
 use super::{Entries, EvalResult, Failure, Key, Map, Value};
 
-/// The value of an element; `None` where an optional one is empty.
+/// Returns the value of a list element; `None` for an optional element that is empty.
 pub(crate) fn element_value(
     value: Value<'_>,
     optional: bool,
@@ -43,7 +43,7 @@ pub(crate) fn insert_entry<'a>(
     Ok(())
 }
 
-/// The map with more entries, a key and its value or all of another map; it must not have them yet.
+/// Adds a key and value, or all entries of another map, to a map. Fails if a key already exists.
 pub(crate) fn with_entries<'a>(mut map: Map<'a>, entries: &[Value<'a>]) -> EvalResult<'a> {
     let more: Vec<(Value<'a>, Value<'a>)> = match entries {
         [key, value] => vec![(key.clone(), value.clone())],

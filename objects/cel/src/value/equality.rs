@@ -1,12 +1,12 @@
-//! Which values are equal, and which comes first.
+//! Equality and ordering of CEL values.
 
 use std::cmp::Ordering;
 
 use super::{Key, List, Map, Value};
 use crate::shape::ListKind;
 
-/// Whether two values are equal. Numbers compare by value across types; other values of different
-/// types are unequal, without an error.
+/// Returns whether two values are equal. Numbers compare by value across types; other values of
+/// different types are unequal, without an error.
 pub(crate) fn equal(one: &Value<'_>, other: &Value<'_>) -> bool {
     match (one, other) {
         (Value::Null, Value::Null) => true,
@@ -17,7 +17,7 @@ pub(crate) fn equal(one: &Value<'_>, other: &Value<'_>) -> bool {
         (Value::Timestamp(one), Value::Timestamp(other)) => one.nanos == other.nanos,
         (Value::List(one), Value::List(other)) => lists_equal(one, other),
         (Value::Map(Map::Json(one)), Value::Map(Map::Json(other))) => {
-            // Fields that the schema does not know count too.
+            // Fields that the schema does not declare are compared too.
             one.fields.len() == other.fields.len()
                 && one.fields.keys().all(|name| match (one.value(name), other.value(name)) {
                     (Some(one), Some(other)) => equal(&one, &other),
@@ -43,7 +43,8 @@ fn lists_equal(one: &List<'_>, other: &List<'_>) -> bool {
         return false;
     }
     match one.distinct_kind().or_else(|| other.distinct_kind()) {
-        // Each of one has its equal in the other: neither has an element twice.
+        // Neither list has duplicates, so it is enough that each element of one has an equal in the
+        // other.
         Some(kind) => {
             let others = Elements::new(kind, other);
             one.iter()
@@ -53,7 +54,7 @@ fn lists_equal(one: &List<'_>, other: &List<'_>) -> bool {
     }
 }
 
-/// The elements of a set, or of a list that is a map, found by what makes them the same.
+/// The elements of a set or map list, indexed by their identity.
 struct Elements<'l, 'a> {
     kind: &'l ListKind,
     elements: std::collections::BTreeMap<String, Value<'a>>,
@@ -70,7 +71,8 @@ impl<'l, 'a> Elements<'l, 'a> {
     }
 }
 
-/// A text that is the same for elements that a list may have once.
+/// Returns a string that identifies an element: its key fields in a map list, otherwise its whole
+/// value.
 fn identity(kind: &ListKind, element: &Value<'_>) -> String {
     match (kind, element) {
         (ListKind::Map(keys), Value::Map(map)) => {
@@ -106,8 +108,8 @@ fn shown(value: &Value<'_>) -> String {
     }
 }
 
-/// Both lists in one where each element may be there once: the later one wins, in the place of the
-/// earlier.
+/// Merges two set or map lists. A later element replaces an earlier element with the same identity,
+/// and keeps its position.
 pub(super) fn merged<'a>(kind: &'a ListKind, one: &List<'a>, other: &List<'a>) -> Value<'a> {
     let mut places = std::collections::BTreeMap::new();
     let mut elements: Vec<Value<'a>> = Vec::with_capacity(one.len() + other.len());

@@ -13,7 +13,7 @@ use values::quantity::Quantity;
 use self::access::Access;
 use crate::types::Type;
 
-/// A value of such a type.
+/// A value of one of the types that Kubernetes adds to CEL.
 #[derive(Clone, Debug)]
 #[doc(hidden)]
 pub enum ExtensionValue {
@@ -40,7 +40,7 @@ const NAMES: [&str; 11] = [
     "kubernetes.authorization.Decision",
 ];
 
-/// Whether Kubernetes adds the type of this name.
+/// Returns whether the name is that of a type that Kubernetes adds.
 pub(crate) fn is_extended(name: &str) -> bool {
     NAMES.contains(&name)
 }
@@ -87,7 +87,7 @@ impl ExtensionValue {
         }
     }
 
-    /// What `string(x)` gives, for the types that have it.
+    /// Returns the result of `string(x)`, for the types that support it.
     pub(crate) fn text(&self) -> Option<String> {
         match self {
             ExtensionValue::Ip(address) => Some(address.to_string()),

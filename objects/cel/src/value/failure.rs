@@ -2,16 +2,16 @@
 
 use super::Value;
 
-/// What a step gives.
+/// The result of evaluating a plan node.
 pub(crate) type EvalResult<'a> = Result<Value<'a>, Failure>;
 
-/// Why an evaluation has no value.
+/// The reason why an evaluation failed.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Failure {
-    /// The expression has no value for these variables; the words are those of cel-go.
+    /// The expression failed for these variable values. The message is cel-go's.
     #[error("{0}")]
     Error(String),
-    /// It cost more than it may.
+    /// The evaluation exceeded its cost limit.
     #[error("operation cancelled: actual cost limit exceeded")]
     TooExpensive,
 }
@@ -26,7 +26,8 @@ impl Failure {
     }
 }
 
-/// The error of a function with its name and its arguments, where cel-go names them.
+/// Adds the function name and argument types to a `no such overload` error, in the cases where
+/// cel-go does.
 pub(crate) fn explained(error: Failure, function: &str, values: &[Value<'_>]) -> Failure {
     if error != Failure::no_overload() {
         return error;
@@ -36,7 +37,7 @@ pub(crate) fn explained(error: Failure, function: &str, values: &[Value<'_>]) ->
     match function {
         "size" | "sort" => Failure::error(format!("no such overload: {function}")),
         _ if is_order || is_arithmetic => {
-            // The first operand decides: one that can never do it is named with the operator.
+            // The error names the operator only if the first operand's type never supports it.
             let never = match values.first() {
                 Some(Value::List(_)) => is_order,
                 Some(Value::Bool(_)) => is_arithmetic,

@@ -1,4 +1,4 @@
-//! Lists: of the JSON, read element by element, or made.
+//! List values: JSON arrays that are read lazily, and lists that expressions build.
 
 use std::sync::Arc;
 
@@ -7,20 +7,21 @@ use serde_json::Value as Json;
 use super::{Value, read};
 use crate::shape::{ListKind, Shape};
 
-/// A list.
+/// A CEL list value.
 #[derive(Clone, Debug)]
 pub enum List<'a> {
-    /// A list of the JSON.
+    /// A JSON array, read in place.
     #[doc(hidden)]
     Json(JsonList<'a>),
-    /// A list that an expression made.
+    /// A list that an expression built.
     Made(Arc<Vec<Value<'a>>>),
-    /// A list of the JSON with elements added, each of which it has once.
+    /// The result of concatenating a JSON set or map list with another list. Its elements are
+    /// unique.
     #[doc(hidden)]
     Merged(Arc<Vec<Value<'a>>>, &'a ListKind),
 }
 
-/// Elements of the JSON with the shape that they are read by.
+/// The elements of a JSON array, with the shape by which they are read.
 #[derive(Clone, Copy, Debug)]
 pub struct JsonList<'a> {
     pub(crate) elements: &'a [Json],
@@ -29,7 +30,7 @@ pub struct JsonList<'a> {
 }
 
 impl<'a> List<'a> {
-    /// How many elements it has.
+    /// Returns the number of elements.
     #[must_use]
     pub fn len(&self) -> usize {
         match self {
@@ -38,13 +39,13 @@ impl<'a> List<'a> {
         }
     }
 
-    /// Whether it has none.
+    /// Returns whether the list is empty.
     #[must_use]
     pub fn is_empty(&self) -> bool {
         self.len() == 0
     }
 
-    /// The element at this place, from 0.
+    /// Returns the element at this zero-based index.
     #[must_use]
     pub fn get(&self, at: usize) -> Option<Value<'a>> {
         match self {
@@ -53,7 +54,7 @@ impl<'a> List<'a> {
         }
     }
 
-    /// What makes elements the same, where each may be there once.
+    /// Returns the list type if it requires unique elements (set or map).
     pub(crate) fn distinct_kind(&self) -> Option<&'a ListKind> {
         match self {
             List::Json(JsonList { kind: ListKind::Atomic, .. }) | List::Made(_) => None,
@@ -62,7 +63,7 @@ impl<'a> List<'a> {
         }
     }
 
-    /// The elements in their order.
+    /// Iterates over the elements in order.
     pub fn iter(&self) -> impl Iterator<Item = Value<'a>> + '_ {
         (0..self.len()).filter_map(|at| self.get(at))
     }

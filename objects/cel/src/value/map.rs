@@ -1,4 +1,4 @@
-//! Maps and objects: of the JSON, or made.
+//! Map and object values: JSON objects that are read lazily, and maps that expressions build.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -11,15 +11,15 @@ use crate::shape::{ObjectShape, Shape};
 /// A map, or an object with named fields.
 #[derive(Clone, Debug)]
 pub enum Map<'a> {
-    /// An object of the JSON.
+    /// A JSON object, read in place.
     #[doc(hidden)]
     Json(JsonMap<'a>),
-    /// A map or an object that an expression made.
+    /// A map or object that an expression built.
     #[doc(hidden)]
     Made(Arc<Entries<'a>>),
 }
 
-/// An object of the JSON with what is known of its fields.
+/// A JSON object with the shapes of its fields.
 #[derive(Clone, Copy, Debug)]
 pub struct JsonMap<'a> {
     pub(crate) fields: &'a serde_json::Map<String, Json>,
@@ -29,24 +29,24 @@ pub struct JsonMap<'a> {
 /// How the values of a JSON object are read.
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum FieldShapes<'a> {
-    /// All by one shape.
+    /// All values have the same shape, as in a map.
     Same(&'a Shape),
-    /// Each by its own; fields without one are not seen.
+    /// Each field has its own shape. Expressions cannot select fields that have none.
     Named(&'a ObjectShape),
 }
 
-/// What an expression put together.
+/// The contents of a map or object that an expression built.
 #[derive(Clone, Debug, Default)]
 pub struct Entries<'a> {
-    /// The name of the type where this is an object, not a map.
+    /// The type name of an object; `None` for a map.
     pub(crate) object_name: Option<Arc<str>>,
-    /// Keys as they were written, with their values.
+    /// The original key and the value of each entry, indexed by the normalized key.
     pub(crate) entries: BTreeMap<Key<'a>, (Value<'a>, Value<'a>)>,
     /// The value of a missing key; `None` makes it an error.
     pub(crate) fallback: Option<Value<'a>>,
 }
 
-/// A key by what it is equal to: `1`, `1u` and `1.0` are one key.
+/// A normalized map key: `1`, `1u` and `1.0` are the same key.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Key<'a> {
     Bool(bool),
@@ -57,7 +57,7 @@ pub(crate) enum Key<'a> {
 }
 
 impl<'a> Key<'a> {
-    /// The key that a value is, none for lists and the like.
+    /// Converts a value to a map key; `None` for values that cannot be keys, such as lists.
     pub(crate) fn of(value: &Value<'a>) -> Option<Key<'a>> {
         Some(match value {
             Value::Bool(value) => Key::Bool(*value),
@@ -74,7 +74,7 @@ impl<'a> Key<'a> {
 }
 
 impl<'a> JsonMap<'a> {
-    /// The value by its name in JSON, also where expressions cannot name it.
+    /// Returns a field by its JSON name, even if expressions cannot name the field.
     pub(crate) fn value(&self, json_name: &str) -> Option<Value<'a>> {
         let shape = match self.shape {
             FieldShapes::Same(shape) => shape,
@@ -85,7 +85,7 @@ impl<'a> JsonMap<'a> {
 }
 
 impl<'a> Map<'a> {
-    /// How many entries it has.
+    /// Returns the number of entries.
     #[must_use]
     pub fn len(&self) -> usize {
         match self {
@@ -94,13 +94,13 @@ impl<'a> Map<'a> {
         }
     }
 
-    /// Whether it has none.
+    /// Returns whether the map is empty.
     #[must_use]
     pub fn is_empty(&self) -> bool {
         self.len() == 0
     }
 
-    /// The name of the type where this is an object.
+    /// Returns the type name of an object; `None` for a map.
     pub(crate) fn object_name(&self) -> Option<&str> {
         match self {
             Map::Json(JsonMap { shape: FieldShapes::Named(object), .. }) => Some(&object.name),
@@ -109,7 +109,7 @@ impl<'a> Map<'a> {
         }
     }
 
-    /// The value of a field or of a text key.
+    /// Returns the value of a field or string key.
     #[must_use]
     pub fn field(&self, name: &str) -> Option<Value<'a>> {
         match self {
@@ -129,7 +129,7 @@ impl<'a> Map<'a> {
         }
     }
 
-    /// The value of a key.
+    /// Returns the value for a key.
     pub(crate) fn get(&self, key: &Value<'a>) -> Option<Value<'a>> {
         match (self, key) {
             (_, Value::String(name)) if matches!(self, Map::Json(_)) => self.field(name),
@@ -140,12 +140,12 @@ impl<'a> Map<'a> {
         }
     }
 
-    /// The value of a missing key; `None` makes it an error.
+    /// Returns the default value for missing keys; `None` if a missing key is an error.
     pub(crate) fn fallback(&self) -> Option<Value<'a>> {
         if let Map::Made(made) = self { made.fallback.clone() } else { None }
     }
 
-    /// The entries, in an order that stays the same.
+    /// Iterates over the entries in a deterministic order.
     pub fn iter(&self) -> Box<dyn Iterator<Item = (Value<'a>, Value<'a>)> + '_> {
         match self {
             Map::Json(json) => {
@@ -156,8 +156,8 @@ impl<'a> Map<'a> {
         }
     }
 
-    /// The map with one more entry; `None` if it already has the key. An unshared map grows in
-    /// place, which is how loops build maps.
+    /// Returns the map with one more entry; `None` if it already has the key. An unshared map grows
+    /// in place, which is how loops build maps.
     pub(crate) fn with(self, key: Value<'a>, value: Value<'a>) -> Option<Map<'a>> {
         let mut made = match self {
             Map::Made(made) => made,

@@ -1,4 +1,4 @@
-//! JSON as values, by its shape.
+//! Converts JSON to CEL values according to a shape.
 
 use base64::Engine as _;
 use serde_json::Value as Json;
@@ -11,8 +11,8 @@ use crate::shape::{ANY, Fit, ListKind, Shape, ShapeKind};
 
 const ATOMIC: &ListKind = &ListKind::Atomic;
 
-/// The value that a JSON value is. One that does not have the shape is read by what it is; see
-/// [`misfit`].
+/// Converts a JSON value to a CEL value. A value that does not match the shape is converted by its
+/// JSON type; see [`misfit`].
 pub(crate) fn read<'a>(json: &'a Json, shape: &'a Shape) -> Value<'a> {
     match (json, &shape.kind) {
         (Json::Null, _) => Value::Null,
@@ -46,8 +46,8 @@ pub(crate) fn read<'a>(json: &'a Json, shape: &'a Shape) -> Value<'a> {
     }
 }
 
-/// Why the value at a key of a list or map does not fit its schema, if it does not. That happens to
-/// objects that were stored before their schema changed.
+/// Returns an error message if the value at a key of a list or map does not match its schema. That
+/// happens to objects that were stored before their schema changed.
 pub(crate) fn misfit(of: &Value<'_>, key: &Value<'_>, found: &Value<'_>) -> Option<String> {
     let shape = match of {
         Value::List(List::Json(list)) => list.shape,

@@ -1,17 +1,18 @@
-//! Literals of Go source: as much of the language as tables of tests are written in.
+//! A parser for Go literals. It covers only the syntax that upstream's test tables use.
 
-/// A value as the source spells it.
+/// A value parsed from Go source.
 #[derive(Clone, Debug)]
 pub(crate) enum Go {
     Text(String),
     Number(f64, Option<i128>),
     Name(String),
     Call(String, Vec<Go>),
-    /// A composite literal: its type, and its elements with their keys.
+    /// A composite literal: its elements with their optional keys.
     Composite(Vec<(Option<Go>, Go)>),
 }
 
-/// The rows of the first table after `start`: the elements of a slice of structs.
+/// Returns the rows of the first test table after `start`, which are the elements of a slice of
+/// structs.
 pub(crate) fn rows(source: &str, start: &str) -> Vec<Go> {
     let at = source.find(start).expect("the function is there");
     let table = source[at..].find("}{\n").expect("a table follows") + at + 1;
@@ -24,7 +25,7 @@ impl Go {
         self.entries().into_iter().map(|(_, value)| value).collect()
     }
 
-    /// The elements with keys; those without have an empty text as key.
+    /// Returns the elements with their keys. An element without a key gets the empty string.
     pub(crate) fn entries(&self) -> Vec<(Go, Go)> {
         let Go::Composite(elements) = self else { return Vec::new() };
         let nothing = Go::Text(String::new());
@@ -34,7 +35,7 @@ impl Go {
         pairs.collect()
     }
 
-    /// A field of a struct literal.
+    /// Returns a field of a struct literal.
     pub(crate) fn field(&self, name: &str) -> Option<&Go> {
         let Go::Composite(elements) = self else { return None };
         let is_field = |key: &Option<Go>| matches!(key, Some(Go::Name(known)) if known == name);
@@ -57,7 +58,7 @@ impl Go {
         }
     }
 
-    /// A text, or what the functions that build one make.
+    /// Returns the value of a string literal, or of a call to a known helper that builds a string.
     pub(crate) fn as_text(&self) -> Option<String> {
         match self {
             Go::Text(text) => Some(text.clone()),
@@ -72,7 +73,7 @@ impl Go {
     }
 }
 
-/// `fmt.Sprintf` with the few verbs that tables use.
+/// Evaluates `fmt.Sprintf` for the few verbs that the test tables use.
 fn formatted(args: &[Go]) -> Option<String> {
     let mut out = String::new();
     let format = args.first()?.as_text()?;
@@ -94,7 +95,7 @@ fn formatted(args: &[Go]) -> Option<String> {
     Some(out)
 }
 
-/// A number with the conversions around it applied.
+/// Evaluates a number, including the type conversions around it.
 pub(crate) fn number(value: &Go) -> Option<(f64, Option<i128>)> {
     let whole = |value: i128| Some((value as f64, Some(value)));
     match value {
@@ -146,7 +147,7 @@ impl GoReader<'_> {
         taken.to_owned()
     }
 
-    /// Passes over everything up to the bracket that closes the one here.
+    /// Skips to the end of the bracketed text that starts here.
     fn skip_brackets(&mut self) {
         let mut depth = 0;
         while let Some(character) = self.rest.chars().next() {
@@ -222,7 +223,7 @@ impl GoReader<'_> {
         Go::Number(digits.parse().unwrap_or(f64::NAN), digits.parse().ok())
     }
 
-    /// A name, with what follows it: arguments, a type's brackets or the elements of a literal.
+    /// Parses a name and any arguments, type brackets or composite literal that follow it.
     fn named(&mut self) -> Go {
         let name = self.take_while(|c| c.is_alphanumeric() || matches!(c, '_' | '.'));
         assert!(!name.is_empty(), "not read: {}", self.rest.get(..80).unwrap_or(self.rest));

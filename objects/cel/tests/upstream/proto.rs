@@ -1,4 +1,4 @@
-//! The conformance tests of the language: messages in the text format of protocol buffers.
+//! Reads the CEL conformance tests, which are in the protobuf text format.
 
 /// A field's value.
 #[derive(Clone, Debug)]
@@ -11,7 +11,7 @@ pub(crate) enum ProtoField {
 /// The fields of a message in their order.
 pub(crate) type Message = Vec<(String, ProtoField)>;
 
-/// All tests of a file.
+/// Returns all tests in a file.
 pub(crate) fn tests(source: &str) -> Vec<Message> {
     let file = ProtoReader { rest: source }.message();
     let sections = file.into_iter().filter_map(|(name, field)| match field {
@@ -25,8 +25,8 @@ pub(crate) fn tests(source: &str) -> Vec<Message> {
     tests.collect()
 }
 
-/// The expression of a test with one that spells out its value; none for those that must fail.
-/// Tests with variables, containers or messages are of no concern here.
+/// Returns a test's expression and a CEL literal for its expected value, which is `None` if the
+/// expression must fail. Tests that use variables, containers or protobuf messages are skipped.
 pub(crate) fn expectation(test: &Message) -> Option<(String, Option<String>)> {
     let known = ["name", "description", "expr", "value", "eval_error"];
     let expression = match get(test, "expr")? {
@@ -39,12 +39,13 @@ pub(crate) fn expectation(test: &Message) -> Option<(String, Option<String>)> {
     match (get(test, "value"), get(test, "eval_error")) {
         (Some(ProtoField::Message(value)), _) => Some((expression, Some(literal(value)?))),
         (_, Some(_)) => Some((expression, None)),
-        // What has no value given must be true.
+        // A test without an expected value must evaluate to true.
         _ => Some((expression, Some("true".to_owned()))),
     }
 }
 
-/// Messages of protocol buffers, and functions of versions that Kubernetes does not have.
+/// Returns whether an expression uses protobuf messages, or library versions that Kubernetes does
+/// not have.
 fn of_other_parts(expression: &str) -> bool {
     let newer =
         [".format(", "indexOf('a', 30)", "lastIndexOf('a', 30)", ".?null_key.", "[?true].absent"];
@@ -56,7 +57,7 @@ fn get<'m>(message: &'m Message, name: &str) -> Option<&'m ProtoField> {
     message.iter().find(|(known, _)| known == name).map(|(_, field)| field)
 }
 
-/// An expression for a value.
+/// Converts an expected value to a CEL literal.
 fn literal(value: &Message) -> Option<String> {
     let (kind, field) = value.first()?;
     Some(match (kind.as_str(), field) {
@@ -134,7 +135,7 @@ impl ProtoReader<'_> {
             if self.accept('}') || self.accept('>') || self.rest.is_empty() {
                 return fields;
             }
-            // The name of an extension stands in brackets.
+            // The name of an extension is written in brackets.
             let name = if self.accept('[') {
                 let name = self.word();
                 self.accept(']');

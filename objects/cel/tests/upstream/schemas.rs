@@ -1,10 +1,11 @@
-//! The schemas and objects of Kubernetes' tables: what their small functions build, as JSON.
+//! Converts the schemas and objects in Kubernetes' test tables to JSON, by emulating the Go helpers
+//! that build them.
 
 use serde_json::{Value as Json, json};
 
 use crate::go::{Go, number};
 
-/// A schema; `None` where it is built in a way that is not known here.
+/// Converts a schema to JSON; `None` if it is built with an unknown helper.
 pub(crate) fn schema(source: &Go) -> Option<Json> {
     match source {
         Go::Name(name) => Some(match name.as_str() {
@@ -79,7 +80,7 @@ fn properties(source: &Go) -> Option<Json> {
     pairs.collect::<Option<serde_json::Map<String, Json>>>().map(Json::Object)
 }
 
-/// A schema that is written out as the struct that it is.
+/// Converts a schema that is written as a struct literal.
 fn structural(source: &Go) -> Option<Json> {
     let mut out = json!({});
     for (name, part) in source.entries() {
@@ -109,7 +110,7 @@ fn structural(source: &Go) -> Option<Json> {
     Some(out)
 }
 
-/// An object or a part of one.
+/// Converts a test object, or a value inside it, to JSON.
 pub(crate) fn value(source: &Go) -> Option<Json> {
     match source {
         Go::Text(text) => Some(json!(text)),

@@ -1,12 +1,12 @@
-//! Accounts of the controllers: each works as a ServiceAccount of its own in `kube-system`, and
-//! may do no more than that account's role allows.
+//! Per-controller credentials. Each controller authenticates as its own ServiceAccount in
+//! `kube-system` and can do only what that account's role allows.
 //!
-//! Invariants: the process' own user makes an account and asks for its token when the account's
-//! controller sends its first request, and for another token before that one ends. Informers,
-//! events and the lease stay with the process' own user.
+//! Invariants: the process's own user creates an account and requests its token when the controller
+//! sends its first request, and requests a new token before the old one expires. Informers, events
+//! and the leader lease use the process's own user.
 //!
 //! Compat: as with kube-controller-manager's `--use-service-account-credentials`, the accounts have
-//! the names to which Kubernetes' first roles are bound.
+//! the names to which Kubernetes' bootstrap roles are bound.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -27,13 +27,13 @@ use crate::connect::AnonymousClient;
 use crate::error::{is_already_exists, is_not_found};
 
 const NAMESPACE: &str = "kube-system";
-/// *Source*: kube-controller-manager asks for an hour.
+/// The requested lifetime of a token. *Source*: kube-controller-manager requests one hour.
 const TOKEN_SECONDS: u32 = 3600;
 
-/// The accounts of a process.
+/// A factory for clients that authenticate as the controllers' ServiceAccounts.
 #[derive(Clone)]
 pub(crate) struct Accounts {
-    /// As the process' own user.
+    /// A client that authenticates as the process's own user.
     owner: Client,
     anonymous: AnonymousClient,
 }
@@ -43,7 +43,7 @@ impl Accounts {
         Self { owner, anonymous }
     }
 
-    /// A client that shows the token of this account.
+    /// Returns a client that authenticates with the token of this ServiceAccount.
     pub(crate) fn client(&self, name: &'static str) -> Client {
         let accounts = Api::namespaced(self.owner.clone(), NAMESPACE);
         let account = Arc::new(Account { name, accounts, token: Mutex::default() });
@@ -77,7 +77,8 @@ impl Account {
 
         let response = anonymous.send(request).await?;
         if response.status() == StatusCode::UNAUTHORIZED {
-            // The account was deleted, or the server signs with another key now.
+            // Discard the token, because the account was deleted or the server's signing key has
+            // changed.
             *self.token.lock() = None;
         }
         Ok(response)
@@ -88,7 +89,8 @@ impl Account {
         if let Some(token) = self.token.lock().as_ref().filter(|token| now < token.renewed_at) {
             return Ok(token.header.clone());
         }
-        // Several requests may ask at once. Each gets a token that is good.
+        // Several requests may fetch a token concurrently. That is harmless, because each gets a
+        // valid token.
         let asked = match self.ask().await {
             Err(error) if is_not_found(&error) => {
                 self.make().await?;
@@ -136,7 +138,8 @@ mod tests {
 
     use super::*;
 
-    /// A client of a server that notes each request with its credential and answers by `answer`.
+    /// Returns a client for a fake server that records each request with its credential and
+    /// responds with the result of `answer`.
     fn server(
         seen: &Arc<Mutex<Vec<String>>>,
         answer: impl Fn(usize, &str) -> (u16, Value) + Clone + Send + 'static,

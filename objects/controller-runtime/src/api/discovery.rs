@@ -1,6 +1,6 @@
-//! What resources the API server has, for controllers that work on all of them.
+//! Discovers the API server's resources, for controllers that work on all of them.
 //!
-//! Invariant: each stored resource is listed once, in the most stable version that has it.
+//! Invariant: each stored resource is listed once, in the most stable version that serves it.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -18,9 +18,9 @@ pub type Metadata = PartialObjectMeta<DynamicObject>;
 /// One resource of the API server.
 #[derive(Debug)]
 pub struct ResourceType {
-    /// Group, version, kind and plural.
+    /// The resource's group, version, kind and plural name.
     pub api: ApiResource,
-    /// Whether its objects live in namespaces.
+    /// Whether the resource's objects are namespaced.
     pub namespaced: bool,
     verbs: Vec<String>,
 }
@@ -31,18 +31,18 @@ impl ResourceType {
         Self { api, namespaced, verbs: capabilities.operations }
     }
 
-    /// Whether the resource has all these verbs.
+    /// Returns whether the resource supports all of these verbs.
     pub fn can(&self, verbs: &[&str]) -> bool {
         verbs.iter().all(|verb| self.verbs.iter().any(|v| v == verb))
     }
 
-    /// Its name within the API: `deployments.apps`; core resources have a dot at their end, as
-    /// Kubernetes prints them in conditions.
+    /// Returns the resource's name as `plural.group`, such as `deployments.apps`. Core resources
+    /// end with a dot, as Kubernetes prints them in conditions.
     pub fn dotted(&self) -> String {
         format!("{}.{}", self.api.plural, self.api.group)
     }
 
-    /// The objects' metadata, of one namespace or of all.
+    /// Returns a metadata-only client for the resource's objects, in one namespace or in all.
     pub fn objects(&self, client: &Client, namespace: &str) -> Api<Metadata> {
         if self.namespaced && !namespace.is_empty() {
             Api::namespaced_with(client.clone(), namespace, &self.api)
@@ -51,17 +51,16 @@ impl ResourceType {
         }
     }
 
-    /// Whether these are Events, which have no owners and expire by themselves.
+    /// Returns whether the resource is Events, which have no owners and expire by themselves.
     pub fn is_events(&self) -> bool {
         self.api.plural == "events" && matches!(self.api.group.as_str(), "" | "events.k8s.io")
     }
 }
 
-/// All resources, by one look at the aggregated discovery, or group by group where a server does
-/// not have that.
+/// Discovers all resources with aggregated discovery, or group by group if the server does not
+/// support that.
 ///
-/// # Errors
-/// The server was not reached, or a group could not be asked.
+/// # Errors Fails if the server is unreachable or the discovery of a group fails.
 pub async fn discover(client: &Client) -> Result<Vec<Arc<ResourceType>>, kube::Error> {
     let found = match Discovery::new(client.clone()).run_aggregated().await {
         Ok(found) => found,
@@ -76,15 +75,15 @@ pub async fn discover(client: &Client) -> Result<Vec<Arc<ResourceType>>, kube::E
         .filter(|(api, _)| seen.insert((api.group.clone(), api.plural.clone())))
         .map(|(api, capabilities)| Arc::new(ResourceType::new(api, capabilities)))
         .collect();
-    // Events are one resource under two groups.
+    // Keep only core Events, because the same resource is served under two groups.
     resources.retain(|r| !r.is_events() || r.api.group.is_empty());
     Ok(resources)
 }
 
-/// The API versions whose resources are unknown, because their extension server does not answer.
+/// Returns the API versions whose resources are unknown because their extension server is not
+/// responding.
 ///
-/// # Errors
-/// The server was not reached.
+/// # Errors Fails if the server is unreachable.
 pub async fn stale_versions(client: &Client) -> Result<BTreeSet<String>, kube::Error> {
     let mut stale = BTreeSet::new();
     for group in client.list_api_groups_aggregated().await?.items {

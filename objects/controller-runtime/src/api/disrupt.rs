@@ -1,4 +1,5 @@
-//! Deletes a pod in a way that shows its owner that the pod did not fail by itself.
+//! Deletes a pod with a `DisruptionTarget` condition, so that its owner can tell that the pod did
+//! not fail by itself.
 
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::Pod;

@@ -12,7 +12,7 @@ use serde_json::{Deserializer, Value, json};
 use crate::key::ObjectKey;
 use crate::times;
 
-/// The members of `metadata` that say which object it is, and who owns it.
+/// The `metadata` fields that identify an object and its owners.
 const IDENTITY: [&str; 7] =
     ["name", "namespace", "uid", "resourceVersion", "labels", "ownerReferences", "finalizers"];
 
@@ -74,7 +74,8 @@ pub fn body(object: &impl Serialize) -> Vec<u8> {
     json!(object).to_string().into_bytes()
 }
 
-/// Gives the times in the body of a request the values that they have in the API.
+/// Restores the original API values of timestamps in a request body that were adjusted during
+/// parsing.
 pub(crate) fn restore_times(body: Vec<u8>) -> Vec<u8> {
     let text = str::from_utf8(&body).ok().filter(|text| times::may_move(text));
     let Some(mut object) = text.and_then(|text| text.parse::<Value>().ok()) else { return body };

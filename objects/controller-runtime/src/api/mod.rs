@@ -1,8 +1,9 @@
-//! Calls to the API server for one kind, with the verbs and parameters of `kube::Api`.
+//! A typed API client for one kind, with the verbs and parameters of `kube::Api`.
 //!
-//! `kube::Api` compiles each call and three JSON readers for every kind, which costs megabytes.
-//! Here all kinds share one way to send. Invariant: a kind is read only from text (`parse`) and
-//! written only to a `Value`, so the binary has one reader and one writer for it.
+//! `kube::Api` compiles every call and three JSON deserializers for each kind, which adds megabytes
+//! to the binary. Here all kinds share one code path for sending. Invariant: a kind is deserialized
+//! only from text (`parse`) and serialized only to a `Value`, so the binary has one deserializer
+//! and one serializer for it.
 
 pub(crate) mod accounts;
 pub mod discovery;
@@ -28,7 +29,7 @@ use serde_json::Value;
 
 pub use json::{body, parse};
 
-/// The objects of a kind, in one namespace or in all.
+/// A client for the objects of one kind, in one namespace or in all.
 #[derive(Clone)]
 pub struct Api<K> {
     /// The client and the path of these objects.
@@ -36,7 +37,7 @@ pub struct Api<K> {
     kind: PhantomData<fn() -> K>,
 }
 
-/// An [`Api`] without its type.
+/// The untyped part of an [`Api`]: its client and resource path.
 #[derive(Clone)]
 pub struct ResourceEndpoint {
     /// Sends the requests.
@@ -45,7 +46,7 @@ pub struct ResourceEndpoint {
     pub path: ResourcePath,
 }
 
-/// A call that is sent when it is awaited.
+/// An API request that is sent when it is awaited.
 #[must_use]
 pub struct ApiCall<T> {
     response: BoxFuture<'static, Result<String>>,
@@ -62,12 +63,12 @@ pub struct ListPage<K> {
 }
 
 impl<K: Resource<DynamicType = ()>> Api<K> {
-    /// The objects of the whole cluster.
+    /// Creates a client for the objects of the whole cluster.
     pub fn all(client: Client) -> Self {
         Self::all_with(client, &())
     }
 
-    /// The objects of one namespace.
+    /// Creates a client for the objects of one namespace.
     pub fn namespaced(client: Client, namespace: &str) -> Self {
         Self::namespaced_with(client, namespace, &())
     }
@@ -79,7 +80,8 @@ impl<K: Resource> Api<K> {
         Self::namespaced_with(client, "", kind)
     }
 
-    /// An empty namespace stands for the whole cluster.
+    /// Creates a client for a kind that is given at run time. An empty namespace means the whole
+    /// cluster.
     pub fn namespaced_with(client: Client, namespace: &str, kind: &K::DynamicType) -> Self {
         let path = ResourcePath::new(&K::api_version(kind), namespace, &K::plural(kind));
         let endpoint =
@@ -94,7 +96,7 @@ impl<K: DeserializeOwned> Api<K> {
         self.call(|to| to.get(name)).returning()
     }
 
-    /// `None` if the object does not exist.
+    /// Fetches an object, returning `None` if it does not exist.
     pub fn get_opt(&self, name: &str) -> ApiCall<Option<K>> {
         let read = |response: Result<String>| match response {
             Err(Error::Api(status)) if status.is_not_found() => Ok(None),
@@ -128,7 +130,8 @@ impl<K: DeserializeOwned> Api<K> {
         self.call(|to| to.delete(name, params))
     }
 
-    /// Any other call. Its response is read only after [`ApiCall::returning`].
+    /// Builds an arbitrary request. Its response is discarded unless [`ApiCall::returning`] is
+    /// called.
     pub fn call(&self, request: impl FnOnce(&ResourcePath) -> HttpRequest) -> ApiCall<()> {
         self.endpoint.send(request(&self.endpoint.path))
     }
@@ -161,12 +164,12 @@ impl ResourceEndpoint {
 }
 
 impl<T> ApiCall<T> {
-    /// The same call, with its response as text.
+    /// Makes the call return its response as text.
     pub(crate) fn returning_text(self) -> ApiCall<String> {
         ApiCall { response: self.response, read: |response| response }
     }
 
-    /// The same call, with its response read as another type.
+    /// Makes the call parse its response as type `R`.
     pub fn returning<R: DeserializeOwned>(self) -> ApiCall<R> {
         ApiCall { response: self.response, read: |response| parse(&response?) }
     }

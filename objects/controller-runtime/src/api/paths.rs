@@ -1,7 +1,8 @@
-//! Builds requests from names that users chose.
+//! Builds API requests safely from user-chosen names.
 //!
-//! Invariant: a name is one segment of a path, or one value of a selector, whatever it contains.
-//! *Source*: client-go rejects the same names, with the same messages, and escapes the others.
+//! Invariant: a name is always exactly one path segment or one selector value, whatever it
+//! contains. *Source*: client-go rejects the same names with the same messages, and escapes the
+//! others.
 
 use kube::api::{DeleteParams, GetParams, ListParams, Patch, PatchParams, PostParams, WatchParams};
 use kube::core::Request;
@@ -11,7 +12,8 @@ use serde_json::Value;
 /// A request, or the reason why it cannot be built.
 pub type HttpRequest = Result<http::Request<Vec<u8>>, Error>;
 
-/// A name that cannot be a segment of a path. `role` says what the name stands for.
+/// The error for a name that cannot be used as a path segment. `role` describes what the name
+/// refers to.
 #[derive(Debug, Clone, thiserror::Error)]
 pub enum SegmentError {
     /// The name is empty.
@@ -35,13 +37,14 @@ pub enum SegmentError {
 /// The path of a resource, in one namespace or in all. Its methods are those of kube's `Request`.
 #[derive(Debug, Clone)]
 pub struct ResourcePath {
-    /// If a segment is invalid, every request fails.
+    /// The request builder for the collection. If a path segment is invalid, this holds the error
+    /// that every request returns.
     collection: Result<Request, SegmentError>,
     metadata_only: bool,
 }
 
 impl ResourcePath {
-    /// An empty namespace stands for the whole cluster.
+    /// Builds the path of a resource. An empty namespace means the whole cluster.
     pub fn new(api_version: &str, namespace: &str, plural: &str) -> Self {
         let build = || {
             let (root, plural) = (version_path(api_version)?, segment("resource", plural)?);
@@ -165,7 +168,7 @@ pub fn version_path(api_version: &str) -> Result<String, SegmentError> {
     })
 }
 
-/// Escapes a name for use in a path. *Errors*: no object can have this name.
+/// Escapes a name for use as a path segment. *Errors*: the name is not valid for any object.
 pub fn segment(role: &'static str, name: &str) -> Result<String, SegmentError> {
     let faults = match name {
         "" => return Err(SegmentError::Empty { role }),

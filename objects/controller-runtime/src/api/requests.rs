@@ -1,7 +1,7 @@
-//! Writes of one object, addressed by the object itself.
+//! Helpers that write a single object, deriving the request path from the object itself.
 //!
-//! Invariant: updates and deletions carry the object's resource version, so that the server refuses
-//! a decision that was made on an outdated copy.
+//! Invariant: updates and deletions carry the object's resource version, so that the server rejects
+//! a decision based on an outdated copy.
 
 use kube::api::{DeleteParams, Patch, PatchParams, PostParams, Preconditions};
 use kube::{Client, Error, Resource, ResourceExt};
@@ -20,7 +20,8 @@ pub fn create<K: Resource<DynamicType = ()> + DeserializeOwned + Serialize>(
     api_of(client, object).create(&PostParams::default(), object)
 }
 
-/// Not for objects whose informer trims them: the trimmed fields would be removed.
+/// Replaces the object. Do not use this for kinds that the informer trims, because the trimmed
+/// fields would be removed.
 pub fn update<K: Resource<DynamicType = ()> + DeserializeOwned + Serialize>(
     client: &Client,
     object: &K,
@@ -47,7 +48,7 @@ pub async fn patch<K: Resource<DynamicType = ()> + DeserializeOwned>(
     ignore_not_found(call.await).map(drop)
 }
 
-/// An object that is gone counts as deleted.
+/// Deletes the object if it is unchanged. An object that is already gone counts as deleted.
 pub async fn delete<K: Resource<DynamicType = ()> + DeserializeOwned>(
     client: &Client,
     object: &K,

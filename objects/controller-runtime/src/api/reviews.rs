@@ -1,4 +1,5 @@
-//! Asks the API server whether the holder of a bearer token may read a path, such as `/metrics`.
+//! Checks with the API server whether the holder of a bearer token may read a path, such as
+//! `/metrics`.
 
 use http::StatusCode;
 use kube::Client;
@@ -10,8 +11,7 @@ use crate::api::{ResourceEndpoint, body};
 
 /// Authenticates and authorizes a `GET` request.
 ///
-/// # Errors
-/// The status code of the response: 401, 403, or 500 if the API server could not decide.
+/// # Errors Returns the status code to respond with: 401, 403, or 500 if the API server could not decide.
 pub async fn authorize_path(client: &Client, token: &str, path: &str) -> Result<(), StatusCode> {
     let spec = json!({"token": token});
     let status = review(client, "authentication.k8s.io/v1", "TokenReview", spec).await?;

@@ -1,28 +1,31 @@
-//! Cuts `metadata.managedFields` out of the events of a watch before they are parsed.
+//! Strips `metadata.managedFields` from watch events before they are parsed.
 //!
-//! No controller reads them, and parsing them costs more than the rest of a pod does.
-//! Invariant: the list becomes `null` and every other byte stays, wherever the chunks are cut.
+//! No controller reads these fields, and parsing them costs more than parsing the rest of a pod.
+//! Invariant: the list is replaced by `null` and every other byte is kept, regardless of where the
+//! chunk boundaries fall.
 
-/// The keys that lead to the list.
+/// The JSON keys that lead from a watch event to the `managedFields` list.
 const PATH: [&[u8]; 3] = [b"object", b"metadata", b"managedFields"];
-/// This many bytes of a string are enough to distinguish it from those keys.
+/// The number of bytes of a string that suffice to distinguish it from the keys in `PATH`.
 const KEY_BYTES_MAX: usize = 16;
 
-/// The state between two chunks of a stream of JSON.
+/// A streaming filter that removes `managedFields` from JSON. It keeps the scanner's state between
+/// chunks.
 #[derive(Debug, Default)]
 pub(super) struct FieldOwnersFilter {
-    /// How many objects and lists are open.
+    /// The number of open JSON objects and arrays.
     depth: usize,
-    /// How many of them, besides the outermost, were opened under the keys of the path.
+    /// The number of open objects and arrays, excluding the outermost, that were opened under the
+    /// keys in `PATH`.
     matched: usize,
-    /// The start of the last string.
+    /// The first bytes of the most recent string.
     key: Vec<u8>,
     in_string: bool,
     is_escaped: bool,
 }
 
 impl FieldOwnersFilter {
-    /// What is left of the next chunk.
+    /// Filters the next chunk and returns the bytes to keep.
     pub(super) fn pass(&mut self, chunk: &[u8]) -> Vec<u8> {
         let mut kept = Vec::with_capacity(chunk.len());
         let mut from = 0;

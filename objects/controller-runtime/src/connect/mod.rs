@@ -1,6 +1,6 @@
 //! Builds a client for an API server from a kubeconfig.
 //!
-//! Invariant: a client follows the certificate files that its kubeconfig names.
+//! Invariant: a client reloads the certificate files that its kubeconfig names when they change.
 
 mod field_owners;
 mod retry;
@@ -19,7 +19,7 @@ use self::tls::TlsSource;
 
 pub use transport::AnswerBytesMax;
 
-/// A way to the API server without credentials.
+/// A client for the API server that sends no credentials.
 #[derive(Clone)]
 pub struct AnonymousClient(pub Client);
 
@@ -29,10 +29,10 @@ impl fmt::Debug for AnonymousClient {
     }
 }
 
-/// A kubeconfig that leads nowhere.
+/// An error from building a client from a kubeconfig.
 #[derive(Debug, thiserror::Error)]
 pub enum ConnectError {
-    /// It cannot be read, or its parts do not fit.
+    /// The kubeconfig cannot be parsed or is inconsistent.
     #[error("the kubeconfig cannot be used: {0}")]
     Kubeconfig(#[from] kube::config::KubeconfigError),
     /// A file cannot be read.
@@ -41,10 +41,10 @@ pub enum ConnectError {
     /// A certificate, a key or a name is invalid.
     #[error("the {0} of the kubeconfig cannot be used: {1}")]
     Field(&'static str, tower::BoxError),
-    /// The file has changed, and may be half written.
+    /// The reloaded kubeconfig lacks its CA or client certificate. The file may be partly written.
     #[error("the kubeconfig has lost its CA or its client certificate")]
     Incomplete,
-    /// The address is invalid.
+    /// The server address is invalid.
     #[error("{0:?} is no address of an API server")]
     Address(String),
     /// Proxies are not supported.
@@ -55,14 +55,15 @@ pub enum ConnectError {
     Client(#[from] Box<kube::Error>),
 }
 
-/// A client by the text of a kubeconfig; `server` replaces the address in it. Nothing is connected
-/// yet. Must be called on a runtime.
+/// Builds a client from the text of a kubeconfig. `server` overrides the server address. No
+/// connection is opened yet. Must be called within a Tokio runtime.
 pub async fn connect(kubeconfig: &str, server: Option<&str>) -> Result<Client, ConnectError> {
     let (config, source) = configuration(kubeconfig, server).await?;
     client(&config, source)
 }
 
-/// The same way without the kubeconfig's user, for users with tokens of their own.
+/// Builds a client from a kubeconfig but without its user's credentials, for callers that supply
+/// their own tokens.
 pub async fn connect_anonymously(
     kubeconfig: &str,
     server: Option<&str>,
@@ -71,8 +72,8 @@ pub async fn connect_anonymously(
     anonymous_client(config, source)
 }
 
-/// Returns both clients for a kubeconfig that was read from `path`. They also follow the
-/// certificates that are embedded in that file.
+/// Returns an authenticated and an anonymous client for a kubeconfig that was read from `path`.
+/// Both also reload the certificates that are embedded in that file.
 pub async fn connect_following(
     path: &Path,
     kubeconfig: &str,
@@ -92,7 +93,7 @@ fn anonymous_client(
     client(&config, TlsSource { is_anonymous: true, ..source }).map(AnonymousClient)
 }
 
-/// A client that ignores the proxies of the environment, and repeats no request.
+/// Builds a client that ignores the proxy environment variables and never retries a request.
 pub async fn connect_directly(kubeconfig: Kubeconfig) -> Result<Client, ConnectError> {
     let options = KubeConfigOptions::default();
     let mut config = Config::from_custom_kubeconfig(kubeconfig.clone(), &options).await?;
@@ -115,16 +116,16 @@ async fn configuration(
     Ok((config, TlsSource { kubeconfig, ..TlsSource::default() }))
 }
 
-/// A client without credentials, for a server that asks for none.
+/// Builds a client without credentials, for a server that requires none.
 pub fn connect_plainly(server: &str) -> Result<Client, ConnectError> {
     let address = server.parse().map_err(|_| ConnectError::Address(server.to_owned()))?;
     client(&Config::new(address), TlsSource::default())
 }
 
 fn client(config: &Config, source: TlsSource) -> Result<Client, ConnectError> {
-    // Compat: what runs on this machine is never reached through a proxy, as in Go.
+    // Compat: as in Go, a server on the loopback interface is never reached through a proxy.
     if let Some(proxy) = config.proxy_url.as_ref().filter(|_| !is_here(&config.cluster_url)) {
-        // The whole address may have a password in it.
+        // Report only the host, because the full proxy URL may contain a password.
         return Err(ConnectError::Proxy(proxy.host().unwrap_or_default().to_owned()));
     }
     transport::client(config, source)

@@ -1,7 +1,7 @@
-//! Decides which requests are sent again.
+//! Decides which requests are retried.
 //!
-//! Invariant: a request is repeated only if the server asks for that with `Retry-After`. After any
-//! other failure the request may have taken effect, so the controller must look at the cluster
+//! Invariant: a request is retried only if the response has a `Retry-After` header. After any other
+//! failure the request may have taken effect, so the controller must check the cluster's state
 //! first. *Source*: client-go's `rest/with_retry.go`.
 
 use std::time::Duration;
@@ -11,12 +11,13 @@ use http::{Request, Response, StatusCode};
 use kube::client::Body;
 use tower::retry::Policy;
 
-/// *Source*: client-go's default.
+/// The maximum number of retries of one request. *Source*: client-go's default.
 const RETRIES_MAX: u32 = 10;
-/// A request waits at most this long in all. Then it fails, and frees its worker for other keys.
+/// The maximum total time that a request waits between retries. After that it fails, which frees
+/// its worker for other keys.
 const WAIT_MAX: Duration = Duration::from_secs(60);
 
-/// The retries of one request so far.
+/// The retry policy, which tracks the retry count and total wait of one request.
 #[derive(Debug, Clone, Default)]
 pub(super) struct RetryAfter {
     retries: u32,

@@ -1,5 +1,5 @@
-//! Builds the TLS configuration of a kubeconfig, with the readers and the verifier that all of
-//! Engram uses.
+//! Builds the TLS configuration for a kubeconfig, using the certificate parsers and the verifier
+//! that all of Engram shares.
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -21,17 +21,17 @@ use super::ConnectError;
 /// Where the certificates of a client come from.
 #[derive(Clone, Default)]
 pub(super) struct TlsSource {
-    /// The kubeconfig at the start.
+    /// The kubeconfig as it was loaded at startup.
     pub(super) kubeconfig: Kubeconfig,
     /// The file from which the kubeconfig is read again.
     pub(super) file: Option<PathBuf>,
-    /// Whether the user's certificate is left out.
+    /// Whether the user's client certificate is omitted.
     pub(super) is_anonymous: bool,
 }
 
 impl TlsSource {
-    /// Reads the certificates. The server's address, and whether it is verified, are those of
-    /// `config`, which does not change.
+    /// Reads the certificates and builds the TLS configuration. The server address and whether the
+    /// server is verified come from `config`, which is never reloaded.
     pub(super) fn read(
         &self,
         config: &Config,
@@ -59,8 +59,8 @@ impl TlsSource {
         })
     }
 
-    /// Returns the fields of the cluster and of the user of the context that was chosen at the
-    /// start. A missing entry has no fields.
+    /// Returns the cluster entry and the user entry of the context that was selected at startup. A
+    /// missing entry is returned as JSON null.
     fn entries(&self, reader: &mut FileReader) -> Result<(Value, Value), ConnectError> {
         let Kubeconfig { contexts, current_context, .. } = &self.kubeconfig;
         let context = contexts.iter().find(|it| Some(&it.name) == current_context.as_ref());
@@ -75,7 +75,8 @@ impl TlsSource {
         let at_start = find(&self.kubeconfig);
         let Some(path) = &self.file else { return Ok(at_start) };
         let current = find(&Kubeconfig::from_yaml(&String::from_utf8_lossy(&reader.read(path)?))?);
-        // YAML that is cut off is often still valid. Without its CA, the system's would be trusted.
+        // Truncated YAML is often still valid. If the CA were missing, the client would trust the
+        // system's CAs instead.
         let is_lost =
             |old: &Value, new: &Value, name| has_field(old, name) && !has_field(new, name);
         if is_lost(&at_start.0, &current.0, "certificate-authority")
@@ -128,7 +129,7 @@ fn read_identity(
     Ok(Some(Arc::new(SingleCertAndKey::from(pair))))
 }
 
-/// Returns the certificate that a credential plugin provides, which only kube can ask for.
+/// Returns the client certificate of a credential plugin. Only the `kube` crate can run the plugin.
 fn plugin_identity(config: &Config) -> Result<Option<Arc<dyn ResolvesClientCert>>, ConnectError> {
     let exec @ Some(_) = config.auth_info.exec.clone() else { return Ok(None) };
     let auth_info = AuthInfo { exec, ..AuthInfo::default() };

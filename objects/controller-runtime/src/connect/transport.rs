@@ -1,10 +1,10 @@
-//! The connections to an API server, and how a dead one is noticed.
+//! Manages the connections to an API server and detects dead connections.
 //!
-//! Invariants: a call gets its whole response within [`CALL_MAX`] or fails. The kernel probes the
-//! peer of a silent connection and gives up on a dead one within [`PEER_SILENT_MAX`], both for a
-//! watch without events and for an idle connection.
+//! Invariants: a request receives its whole response within [`CALL_MAX`] or fails. The kernel
+//! probes the peer of a silent connection and gives up on a dead peer within [`PEER_SILENT_MAX`],
+//! both for a watch without events and for an idle connection.
 //!
-//! Must not know: what is asked of the server, except whether it is a watch.
+//! Must not know: the content of a request, except whether it is a watch.
 
 use std::io;
 use std::time::Duration;
@@ -29,24 +29,27 @@ use super::field_owners::FieldOwnersFilter;
 use super::retry::RetryAfter;
 use super::tls::TlsSource;
 
-/// How long a call may take, answer and all. A kube-apiserver gives up on one after a minute.
+/// The timeout for a request, including reading its response. kube-apiserver times out a request
+/// after one minute.
 const CALL_MAX: Duration = Duration::from_secs(50);
-/// How long the other side of a connection may leave bytes or questions unanswered.
+/// How long the peer may leave data or keepalive probes unacknowledged before the connection is
+/// closed.
 const PEER_SILENT_MAX: Duration = Duration::from_secs(45);
-/// When a silent connection is asked for the first time, and how often from then on.
+/// The idle time before the first TCP keepalive probe, and the interval between later probes.
 const PEER_ASKED_AFTER: Duration = Duration::from_secs(15);
 const PEER_ASKED_EVERY: Duration = Duration::from_secs(10);
-/// A connection that no call needed for so long is closed. Shorter than [`CALL_MAX`]: when a call
-/// fails because its connection is dead, the next does not find another that is as old.
+/// The time after which an unused pooled connection is closed. It is shorter than [`CALL_MAX`], so
+/// that after a request times out on a dead connection, the next request cannot pick an equally old
+/// connection.
 const IDLE_MAX: Duration = Duration::from_secs(30);
 
 const _: () = assert!(IDLE_MAX.as_secs() < CALL_MAX.as_secs());
 
-/// An extension of a request: a longer answer is an error.
+/// A request extension that limits the size of the response. A larger response is an error.
 #[derive(Debug, Clone, Copy)]
 pub struct AnswerBytesMax(pub usize);
 
-/// Returns a pool of connections with the certificates that the files hold now.
+/// Builds a connection pool with the certificates that are currently in the files.
 fn pool(
     config: &Config,
     source: &TlsSource,
@@ -73,9 +76,10 @@ fn pool(
         .build(https.enable_http1().wrap_connector(tcp)))
 }
 
-/// A client by a configuration. Nothing is connected yet.
+/// Builds a client from a configuration. No connection is opened yet.
 pub(super) fn client(config: &Config, source: TlsSource) -> Result<Client, ConnectError> {
-    // New certificates get a new pool, because a busy connection would outlive the old ones.
+    // Build a new pool when the certificates change, because a busy connection would otherwise
+    // outlive the old certificates.
     let settings = config.clone();
     let pools = Reloading::new(move |reader| pool(&settings, &source, reader))?;
     let retries = config.default_retry.then(|| RetryLayer::new(RetryAfter::default()));
@@ -89,10 +93,11 @@ pub(super) fn client(config: &Config, source: TlsSource) -> Result<Client, Conne
     Ok(Client::new(service, config.default_namespace.clone()))
 }
 
-/// An answer: of a watch as it comes, else whole.
+/// A response whose body is streamed for a watch and fully buffered otherwise.
 type TransportResponse = Response<Either<BoxBody<Bytes, hyper::Error>, Body>>;
 
-/// The answer to a request: whole, or, of a watch, as it comes.
+/// Sends a request and returns the response. The body is streamed for a watch and fully buffered
+/// otherwise.
 async fn answer<C>(
     http: HttpClient<C, Body>,
     request: Request<Body>,

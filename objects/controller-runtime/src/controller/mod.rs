@@ -21,7 +21,7 @@ use crate::queue::Queue;
 
 pub use worker::reconcile_keys;
 
-/// Waits for the first state of several informers; false if shutdown came first.
+/// Waits until all the given informers have synced. Evaluates to false if shutdown comes first.
 #[macro_export]
 macro_rules! all_synced {
     ($context:expr, $($informer:expr),+) => { $($context.synced(&$informer).await)&&+ };
@@ -38,7 +38,7 @@ pub fn on_change<K: InformerKind, C: Send + Sync + 'static>(
     informer.subscribe(move |change| handler(&controller, change));
 }
 
-/// Queues the key of each object whose change `matters`.
+/// Queues the key of each changed object for which the predicate `matters` returns true.
 pub fn queue_changes<K: InformerKind>(
     informer: &Informer<K>,
     queue: &Queue<ObjectKey>,

@@ -1,8 +1,9 @@
-//! The loop every controller runs: take a key, reconcile it, give it back; again after failures.
+//! The worker loop of every controller: takes a key from the queue, reconciles it, marks it done,
+//! and requeues it after a failure.
 //!
-//! Invariant: a failed key is retried with back-off until it succeeds or its object is gone; a key
-//! that is being reconciled at shutdown is finished, none is begun after. A panic is a failure of
-//! its key.
+//! Invariant: a failed key is retried with backoff until it succeeds or its object is gone. At
+//! shutdown, reconciles in progress finish and no new reconcile starts. A panic counts as a failure
+//! of the key.
 
 use std::fmt::Display;
 use std::sync::Arc;
@@ -43,7 +44,8 @@ where
 
 type BoxedReconciler<T> = Arc<dyn Fn(T) -> BoxFuture<'static, ReconcileResult> + Send + Sync>;
 
-/// Generic only in the key, so that the controllers share this code.
+/// Runs the workers. The function is generic only over the key type, so that the controllers share
+/// its compiled code.
 async fn run_workers<T>(
     name: &'static str,
     workers: usize,

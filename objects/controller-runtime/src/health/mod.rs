@@ -1,7 +1,7 @@
-//! Whether the controllers work, for health checks and metrics.
+//! Tracks the health of the controllers, for health checks and metrics.
 //!
-//! Invariants: a process that waits for the leader lease is healthy. A reconcile that fails or
-//! panics is not a fault, because a restart would not help its object.
+//! Invariants: a process that waits for the leader lease is healthy. A reconciliation that fails or
+//! panics does not make the controller unhealthy, because a restart would not fix its object.
 //!
 //! Must not know: how checks and metrics are served.
 
@@ -17,10 +17,12 @@ use tokio::time::Instant;
 
 /// Workers are stuck if all of them are busy, and none has taken new work for this long.
 const STUCK_AFTER: Duration = Duration::from_secs(300);
-/// A watch is a fault after it has failed for this long. Its retries are at most a minute apart.
+/// A watch counts as unhealthy after it has been failing for this long. Its retries are at most a
+/// minute apart.
 const WATCH_FAILS_AFTER: Duration = Duration::from_secs(120);
 
-/// The state of the controllers of one process. Cheap to clone; all clones are the same.
+/// The health of all controllers in one process. It is cheap to clone, and all clones share the
+/// same state.
 #[derive(Debug, Clone, Default)]
 pub struct Health(Arc<ProcessHealth>);
 
@@ -28,13 +30,13 @@ pub struct Health(Arc<ProcessHealth>);
 struct ProcessHealth {
     is_leading: AtomicBool,
     controllers: Mutex<TaskTable>,
-    /// The shared informers, by their resources.
+    /// The health of the shared informers, keyed by resource.
     watches: Mutex<TaskTable>,
 }
 
 type TaskTable = BTreeMap<String, Arc<TaskHealth>>;
 
-/// The state of one controller or one shared informer.
+/// The health and counters of one controller or one shared informer.
 #[derive(Debug, Default)]
 pub struct TaskHealth {
     pub(crate) name: String,
@@ -47,11 +49,11 @@ pub struct TaskHealth {
     pools: Mutex<Vec<Weak<WorkerPool>>>,
 }
 
-/// For each worker of one queue, since when it is busy.
+/// The time since which each worker of one queue has been busy.
 #[derive(Debug)]
 pub struct WorkerPool(Mutex<Vec<Option<Instant>>>);
 
-/// Marks a worker as busy until it is dropped.
+/// A guard that marks a worker as busy until it is dropped.
 pub struct BusyWorker<'a>(&'a WorkerPool, usize);
 
 impl Health {
@@ -109,7 +111,7 @@ impl Health {
             .collect()
     }
 
-    /// Starts or ends a period of work. Faults of an earlier period no longer count.
+    /// Starts or ends a term as leader, and clears the faults of the previous term.
     pub fn set_leading(&self, is_leading: bool) {
         for table in [&self.0.controllers, &self.0.watches] {
             for task in table.lock().values() {
@@ -136,7 +138,7 @@ fn entry(table: &Mutex<TaskTable>, name: &str) -> Arc<TaskHealth> {
     table.lock().entry(name.to_owned()).or_insert_with(new).clone()
 }
 
-/// A sample with an empty name has no label.
+/// Formats one metric family in Prometheus' text format. A sample with an empty name gets no label.
 fn format_family(name: &str, help: &str, samples: Vec<(String, u64)>) -> String {
     let label = if name.starts_with("watch_") { "resource" } else { "controller" };
     let kind = if name.ends_with("_total") { "counter" } else { "gauge" };
@@ -152,7 +154,8 @@ fn format_family(name: &str, help: &str, samples: Vec<(String, u64)>) -> String 
 }
 
 impl TaskHealth {
-    /// Registers workers that share a queue, for as long as the result lives.
+    /// Registers a pool of workers that share a queue. The pool stays registered for as long as the
+    /// returned value lives.
     pub fn add_pool(&self, workers: usize) -> Arc<WorkerPool> {
         let pool = Arc::new(WorkerPool(Mutex::new(vec![None; workers])));
         let mut pools = self.pools.lock();

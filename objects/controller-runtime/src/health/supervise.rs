@@ -1,7 +1,8 @@
-//! Keeps a panic from stopping more than the step in which it happened.
+//! Contains panics, so that a panic stops only the step in which it happened.
 //!
-//! Each task knows the controller that it works for, so panics are logged and counted under that
-//! controller's name. All locks in this crate are parking_lot's, which a panic does not poison.
+//! Each task knows which controller it belongs to, so panics are logged and counted under that
+//! controller's name. All locks in this crate are from parking_lot, so a panic does not poison
+//! them.
 
 use std::any::Any;
 use std::fmt::Display;
@@ -17,14 +18,14 @@ tokio::task_local! {
     static CURRENT: Arc<TaskHealth>;
 }
 
-/// Returns the state of the controller that the calling task works for.
+/// Returns the health state of the controller that the calling task belongs to.
 pub fn current() -> Arc<TaskHealth> {
     CURRENT.try_with(Arc::clone).unwrap_or_default()
 }
 
 impl TaskHealth {
-    /// Runs a task that this controller cannot do without. A panic ends the task, and the
-    /// controller then counts as stopped.
+    /// Runs a task that this controller depends on. A panic ends the task, and the controller then
+    /// counts as stopped.
     pub async fn supervise(self: Arc<Self>, task: impl Future<Output = ()>) {
         if CURRENT.scope(self.clone(), self.guard_async(&"the whole task", task)).await.is_none() {
             self.has_stopped.store(true, Relaxed);
@@ -36,7 +37,7 @@ impl TaskHealth {
         catch_unwind(AssertUnwindSafe(step)).map_err(|panic| self.report(subject, &*panic)).ok()
     }
 
-    /// As [`Self::guard`], for a step that waits.
+    /// Like [`Self::guard`], but for an async step.
     pub async fn guard_async<T>(
         &self,
         subject: &(dyn Display + Sync),

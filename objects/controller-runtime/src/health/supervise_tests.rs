@@ -1,4 +1,4 @@
-//! What panics and stalls do to controllers, and how they show.
+//! Tests how panics and stalls affect controllers, and how they are reported.
 
 use std::fmt::{Debug, Write as _};
 use std::time::Duration;
@@ -38,7 +38,7 @@ async fn advance_seconds(seconds: u64) {
     }
 }
 
-/// A context whose API server responds to every request with this status code.
+/// Builds a context whose API server responds to every request with this status code.
 fn context(health: &Health, code: u16) -> Context {
     let respond = tower::service_fn(move |_: http::Request<kube::client::Body>| async move {
         http::Response::builder().status(code).body(kube::client::Body::empty())
@@ -65,7 +65,7 @@ async fn a_worker_survives_a_panic_and_tries_the_key_again() {
     assert_eq!(fault(&health), None);
 }
 
-/// Keeps the fields of all events at level ERROR.
+/// A tracing subscriber that collects the fields of all events at level ERROR.
 #[derive(Clone, Default)]
 struct ErrorLog(Arc<parking_lot::Mutex<String>>);
 
@@ -94,7 +94,8 @@ impl tracing::Subscriber for ErrorLog {
 #[test]
 fn a_panic_is_logged_with_its_controller_and_object() {
     let (log, task) = (ErrorLog::default(), Health::default().controller("logged"));
-    // Tracing caches for all threads whether a statement is enabled, so the subscriber is global.
+    // Install the subscriber globally, because tracing caches across threads whether a log
+    // statement is enabled.
     tracing::subscriber::set_global_default(log.clone()).unwrap();
     let wanted = r#"message=panicked controller="logged" key=shop/web error="a bug" "#;
     tracing::callsite::rebuild_interest_cache();

@@ -1,7 +1,7 @@
-//! The objects of one informer, its indexes and its handlers.
+//! The cache behind an informer: its objects, indexes and handlers.
 //!
-//! Must not know: the kind. So the binary has this code once, and the garbage collector can share
-//! the informers of other controllers.
+//! Must not know: the kind. This keeps a single copy of the code in the binary and lets the garbage
+//! collector share the informers of other controllers.
 
 use std::any::Any;
 use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
@@ -24,7 +24,7 @@ pub trait AnyObject: Any + Send + Sync {
     /// Returns the object's metadata.
     fn metadata(&self) -> &ObjectMeta;
 
-    /// What `InformerKind::index` and `InformerKind::required_labels` return.
+    /// Returns the results of `InformerKind::index` and `InformerKind::required_labels`.
     fn index_values(&self) -> (Option<&str>, Option<&Labels>);
 }
 
@@ -59,14 +59,15 @@ pub(super) fn readable(object: &SharedObject) -> Option<SharedObject> {
 pub(super) type SharedObject = Arc<dyn AnyObject>;
 type ChangeHandler = Box<dyn Fn(&Change<dyn AnyObject>) + Send + Sync>;
 
-/// What objects are found by.
+/// A key in the cache's index.
 #[derive(PartialEq, Eq, Hash)]
 pub(super) enum IndexTerm {
-    /// The uid of the managing owner.
+    /// Indexes objects by the UID of their controlling owner.
     Controller(String),
-    /// Objects without a managing owner, by each of their [`label_terms`].
+    /// Indexes objects without a controlling owner under each of their [`label_terms`].
     Orphan(String),
-    /// Objects with a selector, by one of the [`label_terms`] that it requires.
+    /// Indexes objects that have a selector under one of the [`label_terms`] that the selector
+    /// requires.
     Selector(String),
     Custom(String),
 }
@@ -74,9 +75,9 @@ pub(super) enum IndexTerm {
 /// The objects of one informer, without their type.
 pub struct ObjectCache {
     contents: RwLock<CacheContents>,
-    /// Held while a change is stored and handled, so that late handlers miss and repeat nothing.
-    /// Order: `handlers` before `contents`.
-    /// `None` after the watch has ended.
+    /// The change handlers, or `None` after the watch has ended. The lock is held while a change is
+    /// stored and handled, so that a handler that subscribes late neither misses nor repeats a
+    /// change. Order: lock `handlers` before `contents`.
     handlers: Mutex<Option<Vec<ChangeHandler>>>,
     synced: watch::Sender<bool>,
 }
@@ -97,7 +98,8 @@ impl ObjectCache {
         })
     }
 
-    /// Drops the handlers. They hold their controllers, which hold this cache.
+    /// Drops the handlers to break a reference cycle: they hold their controllers, which hold this
+    /// cache.
     pub(super) fn close(&self) {
         self.handlers.lock().take();
     }
@@ -125,7 +127,8 @@ impl ObjectCache {
         self.contents.read().find(term)
     }
 
-    /// Under one lock: an object that is adopted between two reads would be missing in both.
+    /// Returns the objects that the owner controls and the orphans that it might adopt. Both are
+    /// read under one lock, because an object adopted between two reads would be missing from both.
     pub(super) fn claimable(
         &self,
         owner: &ObjectMeta,
@@ -145,7 +148,7 @@ impl ObjectCache {
         terms.flat_map(|term| self.find(&IndexTerm::Selector(term))).collect()
     }
 
-    /// Calls `handler` for every object that is there, and then for every change.
+    /// Calls `handler` for every existing object, and then for every change.
     pub fn subscribe(&self, handler: ChangeHandler) {
         let health = supervise::current();
         let handler: ChangeHandler = Box::new(move |change| {
@@ -175,7 +178,8 @@ impl ObjectCache {
         let changes = match update {
             Update::Applied(object) => vec![self.contents.write().insert(object)],
             Update::Deleted(object) => {
-                // The server's last state is newer than the stored one.
+                // Report the object from the deletion event, because it is newer than the cached
+                // one.
                 let mut contents = self.contents.write();
                 let object = contents.with_last_read(object);
                 contents.remove(&key_of(&object));
@@ -198,7 +202,8 @@ impl CacheContents {
         keys.filter_map(|key| self.objects.get(key).cloned()).collect()
     }
 
-    /// Lets an unreadable object keep its last readable version.
+    /// Attaches the last readable version to an unreadable object. Other objects are returned
+    /// unchanged.
     fn with_last_read(&self, object: SharedObject) -> SharedObject {
         let Some(UnreadableObject { metadata, .. }) = UnreadableObject::of(&object) else {
             return object;
@@ -249,7 +254,7 @@ impl CacheContents {
     }
 }
 
-/// Prints the key of an object only when a log line needs it.
+/// A wrapper that formats an object's key lazily, only when a log line needs it.
 struct ObjectName<'a>(&'a ObjectMeta);
 
 impl fmt::Display for ObjectName<'_> {
@@ -278,7 +283,7 @@ fn terms_of(object: &SharedObject) -> Vec<IndexTerm> {
     terms
 }
 
-/// One text for each label, and a last one for the whole namespace.
+/// Returns one index term per label, followed by a term for the whole namespace.
 fn label_terms(namespace: &str, labels: Option<&Labels>) -> impl Iterator<Item = String> {
     let labels = labels.into_iter().flatten();
     labels

@@ -1,4 +1,5 @@
-//! The kinds that informers hold, and what of them is not kept.
+//! The kinds that informers cache, with their indexes and the fields that are dropped to save
+//! memory.
 
 use k8s_openapi::api::admissionregistration::v1::ValidatingAdmissionPolicy;
 use k8s_openapi::api::apps::v1::{
@@ -32,7 +33,8 @@ use crate::objects::secrets::{is_bootstrap_token, is_token};
 use crate::objects::selector::Labels;
 
 impl InformerKind for Pod {
-    /// A parsed list has room for four items, and a container or a volume takes kilobytes.
+    /// Releases unused list capacity. A parsed list has capacity for four items, and a container or
+    /// volume takes kilobytes.
     fn trim(&mut self) {
         if let Some(spec) = &mut self.spec {
             spec.containers.shrink_to_fit();
@@ -51,14 +53,15 @@ impl InformerKind for Pod {
         self.metadata.owner_references.iter_mut().for_each(Vec::shrink_to_fit);
     }
 
-    /// Pods are found by their node; those without one by the empty string.
+    /// Indexes pods by node name, with the empty string for unscheduled pods.
     fn index(&self) -> Option<&str> {
         Some(self.spec.as_ref().and_then(|s| s.node_name.as_deref()).unwrap_or_default())
     }
 }
 
 impl InformerKind for ControllerRevision {
-    /// Keeps only the template, as text: a tree of arbitrary JSON takes up to 90 times as much.
+    /// Keeps only the pod template, as text, because a tree of arbitrary JSON takes up to 90 times
+    /// as much memory.
     fn trim(&mut self) {
         let template = self.data.0.pointer("/spec/template").map(ToString::to_string);
         self.data.0 = serde_json::json!({"spec": {"template": template}});
@@ -66,7 +69,8 @@ impl InformerKind for ControllerRevision {
 }
 
 impl InformerKind for ConfigMap {
-    /// Only the CA's ConfigMap is read, and that one is known by name.
+    /// Drops the data of all ConfigMaps except `kube-root-ca.crt`, the only one that controllers
+    /// read.
     fn trim(&mut self) {
         if self.metadata.name.as_deref() != Some("kube-root-ca.crt") {
             self.data = None;
@@ -76,7 +80,8 @@ impl InformerKind for ConfigMap {
 }
 
 impl InformerKind for Secret {
-    /// Only tokens of service accounts and bootstrap tokens are read.
+    /// Drops the data of all Secrets except service account tokens and bootstrap tokens, the only
+    /// ones that controllers read.
     fn trim(&mut self) {
         if !is_token(self) && !is_bootstrap_token(self) {
             self.data = None;
@@ -97,7 +102,7 @@ impl InformerKind for ResourceSlice {
 }
 
 impl InformerKind for PersistentVolume {
-    /// Volumes are found by the name of their claim; free ones by the empty string.
+    /// Indexes volumes by the name of their claim, with the empty string for unclaimed volumes.
     fn index(&self) -> Option<&str> {
         let claim = self.spec.as_ref()?.claim_ref.as_ref();
         Some(claim.and_then(|claim| claim.name.as_deref()).unwrap_or_default())

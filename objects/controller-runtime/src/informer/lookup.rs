@@ -1,6 +1,8 @@
-//! Finds an informer's objects by values that a controller chooses, without reading all of them.
+//! Custom indexes over an informer, which find objects by values that a controller chooses without
+//! scanning all objects.
 //!
-//! Invariant: a handler that subscribes after a lookup was made finds its change in the lookup.
+//! Invariant: a handler that subscribes after an index was created sees each change already applied
+//! to the index.
 
 use std::collections::{HashMap, HashSet};
 use std::sync::Arc;
@@ -10,8 +12,8 @@ use parking_lot::RwLock;
 use crate::informer::{Change, Informer, InformerKind};
 use crate::key::ObjectKey;
 
-/// An index over one informer. An object may have any number of values; without one it costs no
-/// memory.
+/// An index over one informer. An object may have any number of index values, and an object without
+/// any uses no memory in the index.
 pub struct Lookup<K> {
     entries: Arc<RwLock<LookupEntries<K>>>,
 }
@@ -31,7 +33,7 @@ impl<K: InformerKind> Lookup<K> {
         Self { entries }
     }
 
-    /// The objects with this value, ordered by namespace and name.
+    /// Returns the objects with this index value, ordered by namespace and name.
     pub fn get(&self, value: &str) -> Vec<Arc<K>> {
         let entries = self.entries.read();
         let mut keys: Vec<_> = entries.keys.get(value).into_iter().flatten().collect();
@@ -39,12 +41,12 @@ impl<K: InformerKind> Lookup<K> {
         keys.into_iter().filter_map(|key| entries.objects.get(key).cloned()).collect()
     }
 
-    /// How many objects have this value.
+    /// Returns the number of objects with this index value.
     pub fn count(&self, value: &str) -> usize {
         self.entries.read().keys.get(value).map_or(0, HashSet::len)
     }
 
-    /// The objects that have any value, in no order.
+    /// Returns all objects that have at least one index value, in no particular order.
     pub fn all(&self) -> Vec<Arc<K>> {
         self.entries.read().objects.values().cloned().collect()
     }
@@ -78,7 +80,7 @@ impl<K: InformerKind> LookupEntries<K> {
     }
 }
 
-/// The object before the change, if it was updated, and after it.
+/// Returns the object's previous state, if the change is an update, followed by its latest state.
 pub fn both_states<K>(change: &Change<K>) -> impl Iterator<Item = &K> {
     let old = if let Change::Updated { old, .. } = change { Some(&**old) } else { None };
     old.into_iter().chain([&**change.object()])

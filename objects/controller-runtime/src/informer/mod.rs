@@ -1,12 +1,12 @@
-//! Shared informers: one watch per kind, one copy of its objects, for all controllers.
+//! Shared informers: one watch and one cache per kind, shared by all controllers.
 //!
-//! Invariants: handlers of one informer are called one at a time, in the order of the watch, each
-//! after the copy shows the change; a handler that comes late first gets all existing objects.
-//! Objects are kept without `managedFields`, which no controller reads and which are often half of
-//! an object's size. An object that cannot be read appears as its last readable version, or not at
-//! all; a controller that acts on an object's absence uses [`Informer::try_get`].
+//! Invariants: the handlers of an informer are called one at a time, in watch order, and only after
+//! the cache shows the change. A handler that subscribes late first receives all existing objects.
+//! Objects are cached without `managedFields`, which no controller reads and which often make up
+//! half of an object's size. An object that cannot be parsed appears as its last readable version,
+//! or not at all, so a controller that acts on an object's absence uses [`Informer::try_get`].
 //!
-//! Must not know: any controller. Handlers must not block: they put keys on queues.
+//! Must not know: any controller. Handlers must not block; they only add keys to queues.
 
 pub mod cache;
 mod kinds;
@@ -39,15 +39,18 @@ use crate::objects::selector::Labels;
 pub trait InformerKind:
     Resource<DynamicType = ()> + Clone + DeserializeOwned + Send + Sync + 'static
 {
-    /// Drops what no controller reads, to save memory. `managedFields` are dropped anyway.
+    /// Drops the fields that no controller reads, to save memory. `managedFields` are always
+    /// dropped.
     fn trim(&mut self) {}
 
-    /// One more value to look objects up by, see [`Informer::indexed`]. Pods give their node.
+    /// Returns an additional value by which the object can be looked up with [`Informer::indexed`].
+    /// Pods return their node name.
     fn index(&self) -> Option<&str> {
         None
     }
 
-    /// For an object with a selector, the labels that it requires; see [`Informer::may_select`].
+    /// Returns the labels that the object's selector requires, if it has a selector. See
+    /// [`Informer::may_select`].
     fn required_labels(&self) -> Option<&Labels> {
         None
     }
@@ -63,25 +66,26 @@ impl<K: InformerKind> AnyObject for K {
     }
 }
 
-/// What happened to an object.
+/// A change to a cached object.
 #[derive(Debug, Clone)]
 pub enum Change<K: ?Sized> {
-    /// It is new to this process.
+    /// The object is new to this process.
     Added(Arc<K>),
-    /// It changed. After a broken watch several changes may have become one, and `new` may even be
-    /// another object of the same name: compare the uids where that matters.
+    /// The object changed. After a watch is interrupted, several changes may be merged into one,
+    /// and `new` may even be a different object with the same name. Compare the UIDs where that
+    /// matters.
     Updated {
-        /// As it was.
+        /// The object before the change.
         old: Arc<K>,
-        /// As it is.
+        /// The object after the change.
         new: Arc<K>,
     },
-    /// It is gone; this is how it was last seen.
+    /// The object was deleted. The value is its last known state.
     Deleted(Arc<K>),
 }
 
 impl<K: ?Sized> Change<K> {
-    /// The object as it is now, or was last.
+    /// Returns the object's current state, or its last state if it was deleted.
     pub fn object(&self) -> &Arc<K> {
         match self {
             Self::Added(object) | Self::Deleted(object) | Self::Updated { new: object, .. } => {
@@ -93,8 +97,8 @@ impl<K: ?Sized> Change<K> {
 
 type Handler<K> = Box<dyn Fn(&Change<K>) + Send + Sync>;
 
-/// A live copy of all objects of one kind. Cheap to clone; all clones are the same copy.
-/// Lists are ordered by namespace and name.
+/// A continuously updated cache of all objects of one kind. It is cheap to clone, and all clones
+/// share the same cache. Lists are ordered by namespace and name.
 #[derive(Clone)]
 pub struct Informer<K> {
     pub(crate) cache: Arc<ObjectCache>,
@@ -102,67 +106,69 @@ pub struct Informer<K> {
 }
 
 impl<K: InformerKind> Informer<K> {
-    /// The object of this name.
+    /// Returns the object with this key.
     pub fn get(&self, key: &ObjectKey) -> Option<Arc<K>> {
         typed(&self.cache.get(key)?)
     }
 
-    /// The object of this name, or `None` if it is known not to exist.
+    /// Returns the object with this key, or `None` if it is known not to exist.
     ///
-    /// # Errors
-    /// The object exists, but cannot be read.
+    /// # Errors Fails if the object exists but cannot be parsed.
     pub fn try_get(&self, key: &ObjectKey) -> Result<Option<Arc<K>>, Error> {
         self.cache.get(key).as_ref().map(try_typed).transpose()
     }
 
-    /// All objects.
+    /// Returns all objects.
     pub fn list(&self) -> Vec<Arc<K>> {
         all_typed(self.cache.list())
     }
 
-    /// How many objects there are.
+    /// Returns the number of objects.
     pub fn count(&self) -> usize {
         self.cache.count()
     }
 
-    /// Whether a namespace has any object.
+    /// Returns whether the namespace has any object of this kind.
     pub fn has_any_in(&self, namespace: &str) -> bool {
         !self.cache.in_namespace(namespace, 1).is_empty()
     }
 
-    /// All objects of one namespace.
+    /// Returns all objects in one namespace.
     pub fn in_namespace(&self, namespace: &str) -> Vec<Arc<K>> {
         all_typed(self.cache.in_namespace(namespace, usize::MAX))
     }
 
-    /// All objects whose managing owner (`controller: true`) has this uid.
+    /// Returns all objects whose controlling owner (`controller: true`) has this UID.
     pub fn controlled_by(&self, uid: &str) -> Vec<Arc<K>> {
         all_typed(self.cache.find(&IndexTerm::Controller(uid.to_owned())))
     }
 
-    /// The objects that `owner` manages, then those of its namespace that have no managing owner:
-    /// all with these labels, and maybe others.
+    /// Returns the objects that `owner` controls, followed by candidates for adoption. The
+    /// candidates include all objects in the owner's namespace that have these labels and no
+    /// controller, and possibly others without a controller.
     pub fn claimable(&self, owner: &ObjectMeta, labels: Option<&Labels>) -> Vec<Arc<K>> {
         all_typed(self.cache.claimable(owner, labels))
     }
 
-    /// Checks that all objects of this managing owner can be read, so that none seems missing.
+    /// Checks that all objects of this controlling owner can be parsed, so that none wrongly
+    /// appears to be missing.
     pub fn check_controlled_by(&self, uid: &str) -> Result<(), Error> {
         let objects = self.cache.find(&IndexTerm::Controller(uid.to_owned()));
         objects.iter().try_for_each(|object| try_typed::<K>(object).map(drop))
     }
 
-    /// All objects whose selector selects this one, and maybe others of its namespace, in no order.
+    /// Returns all objects whose selector matches `object`, and possibly others in its namespace,
+    /// in no particular order.
     pub fn may_select(&self, object: &ObjectMeta) -> Vec<Arc<K>> {
         all_typed(self.cache.selectors_for(object))
     }
 
-    /// All objects with this [`InformerKind::index`].
+    /// Returns all objects whose [`InformerKind::index`] equals `value`.
     pub fn indexed(&self, value: &str) -> Vec<Arc<K>> {
         all_typed(self.cache.find(&IndexTerm::Custom(value.to_owned())))
     }
 
-    /// Calls `handler` for every object that is there, and then for every change.
+    /// Calls `handler` for every existing object, and then for every change.
     pub fn subscribe(&self, handler: impl Fn(&Change<K>) + Send + Sync + 'static) {
         self.subscribe_boxed(Box::new(handler));
     }
@@ -183,12 +189,12 @@ impl<K: InformerKind> Informer<K> {
         }));
     }
 
-    /// Waits until the first whole state is here. For ever, if no server is reached.
+    /// Waits until the initial list has been received. Waits forever if the server is unreachable.
     pub fn synced(&self) -> impl Future<Output = ()> + Send {
         self.cache.synced()
     }
 
-    /// Whether the first whole state is here.
+    /// Returns whether the initial list has been received.
     pub fn is_synced(&self) -> bool {
         self.cache.is_synced()
     }
@@ -219,19 +225,20 @@ fn read<K: InformerKind>(text: &str) -> kube::Result<SharedObject> {
     Ok(Arc::new(object))
 }
 
-/// All informers of a process. A kind's watch starts when a controller first asks for it.
+/// All informers of a process. A kind's watch starts when a controller first requests its informer.
 #[derive(Clone)]
 pub struct Informers {
     client: Client,
     shutdown: CancellationToken,
     tasks: TaskTracker,
     health: Health,
-    /// By `plural.group`.
+    /// The cache of each resource, keyed by `plural.group`.
     caches: Arc<Mutex<HashMap<String, Arc<ObjectCache>>>>,
 }
 
 impl Informers {
-    /// No informers yet. Their tasks are tracked by `tasks` and end with `shutdown`.
+    /// Creates an empty set of informers. Their tasks are tracked by `tasks` and stop on
+    /// `shutdown`.
     pub fn new(
         client: Client,
         shutdown: CancellationToken,
@@ -241,12 +248,12 @@ impl Informers {
         Self { client, shutdown, tasks, health, caches: Arc::default() }
     }
 
-    /// The objects of a resource, if a controller has asked for its informer.
+    /// Returns the cache of a resource if a controller has already requested its informer.
     pub fn running(&self, group: &str, plural: &str) -> Option<Arc<ObjectCache>> {
         self.caches.lock().get(&format!("{plural}.{group}")).cloned()
     }
 
-    /// The one informer of a kind, over all namespaces.
+    /// Returns the shared informer of a kind, which covers all namespaces.
     pub fn of<K: InformerKind>(&self) -> Informer<K> {
         let endpoint = Api::<K>::all(self.client.clone()).endpoint;
         let cache = self.cache_of(&K::group(&()), &K::plural(&()), endpoint, read::<K>);
@@ -280,7 +287,7 @@ impl Informers {
 
 /// For tests of controllers, which feed an informer themselves.
 impl<K: InformerKind> Informer<K> {
-    /// An informer without a watch.
+    /// Creates an informer without a watch, for tests.
     pub fn detached() -> Self {
         Self { cache: ObjectCache::new(), kind: PhantomData }
     }

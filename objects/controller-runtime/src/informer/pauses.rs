@@ -1,28 +1,29 @@
-//! Pauses between attempts: each is about twice as long as the last.
+//! Exponential backoff with jitter: each delay is about twice as long as the previous one.
 //!
-//! Invariant: no two clients keep the same step: a pause is one to two times its length. After a
-//! while without any, the next one is short again. *Source*: the lengths of client-go's reflector.
+//! Invariant: clients do not retry in lockstep, because each delay is multiplied by a random factor
+//! between one and two. The backoff resets after a while without failures. *Source*: the delays of
+//! client-go's reflector.
 
 use std::time::Duration;
 
 use tokio::time::Instant;
 
-/// The first pause, and the longest, before they are spread.
+/// The initial backoff delay, before jitter.
 const PAUSE_MIN: Duration = Duration::from_millis(800);
-/// See [`PAUSE_MIN`].
+/// The maximum backoff delay, before jitter.
 pub(super) const PAUSE_MAX: Duration = Duration::from_secs(30);
-/// After so long without a pause the next is the first again.
+/// The backoff resets after this long without a failure.
 const FORGOTTEN_AFTER: Duration = Duration::from_secs(120);
 
-/// The pauses of one who tries again and again.
+/// The backoff state of one retry loop.
 #[derive(Debug, Default)]
 pub(super) struct Pauses {
-    /// The length of the last pause, and when it was asked for.
+    /// The previous delay before jitter, and the time at which it was requested.
     last: Option<(Duration, Instant)>,
 }
 
 impl Pauses {
-    /// The next pause, of a length up to `max` before it is spread.
+    /// Returns the next delay, which is capped at `max` before jitter is added.
     pub(super) fn next(&mut self, max: Duration) -> Duration {
         self.spread(max, rand::random())
     }

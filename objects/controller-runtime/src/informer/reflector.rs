@@ -1,14 +1,14 @@
-//! Follows one kind's changes: a streaming list, then the watch that follows it, in an endless
+//! Follows the changes of one kind with a streaming list and a subsequent watch, in an endless
 //! loop.
 //!
-//! Invariants: the first state is at least as new as the moment of asking (a consistent read, so a
-//! controller that starts after another never acts on what was true before it); after a break the
-//! watch goes on from the last revision seen; only when the server has forgotten that revision the
-//! whole state is listed again. After a failure, before a new list, and after a watch that ended at
-//! once there is a pause, longer each time, so that a server in trouble is not asked without end.
+//! Invariants: the initial state is at least as new as the request. This consistent read ensures
+//! that a controller that starts after another never acts on older state. After an interruption,
+//! the watch resumes from the last revision seen; everything is listed again only if the server has
+//! compacted that revision. The reflector backs off exponentially after a failure, before a relist,
+//! and after a watch that ended immediately, so that it does not overload a struggling server.
 //!
-//! An object that cannot be read is logged, and only its metadata is passed on: it neither stops
-//! the watch nor looks deleted.
+//! An object that cannot be parsed is logged and only its metadata is passed on, so it neither
+//! stops the watch nor appears deleted.
 //!
 //! Must not know: what is done with the objects.
 
@@ -34,37 +34,37 @@ use crate::error::status_of;
 use crate::health::{TaskHealth, WorkerPool, supervise};
 use crate::informer::pauses::{PAUSE_MAX, Pauses};
 
-/// The longest pause while the server is not reached: a retry costs it nothing, and the caller
-/// sees no changes until it is back.
+/// The maximum backoff while the server is unreachable. It is short, because a retry costs the
+/// server nothing and the caller sees no changes until the server is back.
 const ABSENT_PAUSE_MAX: Duration = Duration::from_secs(2);
-/// A watch that ends earlier did not work.
+/// A watch that ends in less than this time counts as failed.
 const WATCH_MIN: Duration = Duration::from_secs(1);
 
-/// How long the server is asked to keep a watch open; the client gives up a little later.
+/// The watch timeout requested from the server. The client gives up slightly later.
 const WATCH_SECONDS: u32 = 290;
 const WATCH_IDLE: Duration = Duration::from_secs(WATCH_SECONDS as u64 + 5);
-/// The same from a server that sends bookmarks. *Source*: kube-apiserver 1.37 and ours send one
-/// every minute, up to two seconds late.
+/// The idle timeout of a watch on a server that sends bookmarks. *Source*: kube-apiserver 1.37 and
+/// Engram send one every minute, up to two seconds late.
 const BOOKMARK_IDLE: Duration = Duration::from_secs(70);
 
-/// An update for a follower.
+/// An update that the reflector passes to its handler.
 #[derive(Debug)]
 pub enum Update<K> {
-    /// The whole state; what is not in it is gone.
+    /// The complete state after a list. Objects that are not in it have been deleted.
     Restarted(Vec<K>),
-    /// Created or changed.
+    /// The object was created or changed.
     Applied(K),
-    /// Deleted; the object as it was at the end.
+    /// The object was deleted. The value is its final state.
     Deleted(K),
 }
 
-/// Why one watch ended.
+/// The reason why a watch ended.
 enum WatchEnd {
-    /// The server closed it, as it does after a while.
+    /// The server closed the watch, as it does after a timeout.
     Closed,
-    /// The revision is too old: list again.
+    /// The revision is too old, so the objects must be listed again.
     Expired,
-    /// Anything else: try again a little later.
+    /// The watch failed with any other error and is retried after a delay.
     Failed(kube::Error),
 }
 
@@ -86,10 +86,11 @@ fn of_metadata<K: DeserializeOwned>(metadata: ObjectMeta) -> Option<K> {
     parse(&json!({"metadata": metadata}).to_string()).ok()
 }
 
-/// Turns JSON into what a follower keeps. All informers keep one type, and so share this code.
+/// The functions that convert JSON into the type that a handler stores. All informers store the
+/// same type and therefore share this code.
 pub(crate) struct ObjectReader<K> {
     pub parse: fn(&str) -> kube::Result<K>,
-    /// Makes what is passed on in place of an object that cannot be parsed.
+    /// Builds the placeholder that is passed on for an object that cannot be parsed.
     pub stand_in: fn(ObjectMeta) -> Option<K>,
     pub(crate) metadata: fn(&K) -> &ObjectMeta,
 }
@@ -97,7 +98,7 @@ pub(crate) struct ObjectReader<K> {
 type UpdateHandler<K> = Box<dyn FnMut(Update<K>) + Send>;
 type EventLines = BoxStream<'static, io::Result<String>>;
 
-/// As [`follow`].
+/// Like [`follow`], but with an untyped endpoint and a custom object reader.
 pub(crate) async fn follow_with<K>(
     reader: ObjectReader<K>,
     endpoint: ResourceEndpoint,
@@ -155,7 +156,8 @@ pub(crate) async fn follow_with<K>(
     }
 }
 
-/// Whether the server does not know streaming lists (older, or switched off).
+/// Returns whether the error means that the server does not support streaming lists, because it is
+/// older or has them disabled.
 fn refuses_streaming(error: &kube::Error) -> bool {
     matches!(status_of(error), Some(400 | 422))
 }
@@ -165,13 +167,14 @@ struct Reflector<K> {
     tell: UpdateHandler<K>,
     endpoint: ResourceEndpoint,
     selector: WatchParams,
-    /// The last revision seen; none before the first whole state.
+    /// The last revision seen, or `None` before the initial state is complete.
     revision: Option<String>,
     streaming: bool,
-    /// Whether the server sends bookmarks of its own accord, so that its silence says something.
+    /// Whether the server sends periodic bookmarks, in which case a silent watch indicates a
+    /// problem.
     has_bookmarks: bool,
     health: Arc<TaskHealth>,
-    /// Shows a handler that never returns.
+    /// Tracks the running handler, so that health checks can detect one that never returns.
     handling: Arc<WorkerPool>,
 }
 
@@ -205,7 +208,8 @@ impl<K> Reflector<K> {
         (self.tell)(update);
     }
 
-    /// *Errors*: the text is not an object, as when a connection broke in the middle of it.
+    /// Parses an object, falling back to a placeholder with its metadata. *Errors*: the text is not
+    /// an object, for example because the connection broke in the middle of it.
     fn read_object(&self, text: &str) -> kube::Result<K> {
         (self.reader.parse)(text).or_else(|error| {
             let is_whole = serde_json::from_str::<IgnoredAny>(text).is_ok();
@@ -227,7 +231,7 @@ impl<K> Reflector<K> {
         params.timeout = Some(WATCH_SECONDS);
         params.bookmarks = true;
         params.send_initial_events = self.revision.is_none();
-        // An empty revision beside sendInitialEvents asks for a consistent read.
+        // An empty revision together with `sendInitialEvents` requests a consistent read.
         let from = self.revision.clone().unwrap_or_default();
         let end = match watch(&self.endpoint, &params, &from).await {
             Ok(lines) => self.drain(lines).await,
@@ -254,11 +258,11 @@ impl<K> Reflector<K> {
         Ok(())
     }
 
-    /// Reads events until the watch is closed, cut off or silent.
+    /// Reads events until the watch is closed, is interrupted or reaches its idle timeout.
     async fn drain(&mut self, lines: EventLines) -> kube::Result<()> {
         let mut initial: Option<Vec<K>> = self.revision.is_none().then(Vec::new);
         let mut lines = lines.peekable();
-        // A resumed watch works if it stays open, also when nothing changes.
+        // A resumed watch counts as healthy if it stays open, even if no event arrives.
         let first = Pin::new(&mut lines).peek();
         if initial.is_none() && tokio::time::timeout(WATCH_MIN, first).await.is_err() {
             self.note_success();
@@ -279,7 +283,8 @@ impl<K> Reflector<K> {
         }
     }
 
-    /// `initial` collects the first state until its bookmark.
+    /// Parses one watch event. `initial` collects the objects of the initial state until the
+    /// bookmark that ends it.
     fn read_event(
         &mut self,
         line: &str,
@@ -333,9 +338,11 @@ pub async fn watch(
     Ok(lines.boxed())
 }
 
-/// The type of an event and the JSON of its object. An event of the type `ERROR` is an error.
+/// Splits a watch event into its type and the JSON of its object. An event of type `ERROR` is
+/// returned as an error.
 pub fn split_event(line: &str) -> kube::Result<(&str, &str)> {
-    // API servers write this layout, in which the object is found without parsing it twice.
+    // Try the layout that API servers write first, because it locates the object without parsing it
+    // twice.
     let inner = line.strip_prefix(r#"{"type":""#).and_then(|rest| rest.strip_suffix('}'));
     let usual = inner.and_then(|inner| inner.split_once(r#"","object":"#));
     let (kind, object) = usual.unwrap_or_else(|| {
@@ -349,7 +356,7 @@ fn malformed(message: &str) -> kube::Error {
     kube::Error::SerdeError(serde_json::Error::custom(message))
 }
 
-/// The annotation on the bookmark after which a streaming list is whole.
+/// The annotation on the bookmark that ends the initial events of a streaming list.
 const INITIAL_EVENTS_END: &str = "k8s.io/initial-events-end";
 
 #[cfg(test)]
@@ -359,7 +366,7 @@ mod tests {
 
     use super::*;
 
-    /// How long a watch is listened to that says nothing after these bookmarks.
+    /// Returns how long the reflector waits on a watch that goes silent after these bookmarks.
     async fn listens(bookmarks: &[&str]) -> Duration {
         let client = crate::connect::connect_plainly("http://127.0.0.1:1").expect("a client");
         let reader = ObjectReader {

@@ -1,4 +1,4 @@
-//! What a ResourceClaim says, and which claims a pod has.
+//! Helpers that read ResourceClaims and find the claims of a pod.
 
 use std::collections::HashMap;
 use std::time::Duration;
@@ -14,9 +14,9 @@ use kube::ResourceExt;
 use crate::key::ObjectKey;
 use crate::objects::ownership::controller_reference;
 
-/// Keeps a claim while the scheduler's allocation is in it.
+/// The finalizer that protects a claim while it holds an allocation made by the scheduler.
 pub const FINALIZER: &str = "resource.kubernetes.io/delete-protection";
-/// The API's limit for `status.reservedFor`.
+/// The API's limit on the length of `status.reservedFor`.
 pub const CONSUMERS_MAX: usize = 256;
 
 /// Returns a pod's `spec.resourceClaims`.
@@ -28,7 +28,8 @@ pub fn entries(pod: &Pod) -> &[PodResourceClaim] {
 pub struct ResolvedEntry<'a> {
     /// The entry in the pod's spec.
     pub entry: &'a PodResourceClaim,
-    /// For a template, `None` until the pod's status names the claim.
+    /// The key of the claim. For a template entry, this is `None` until the pod's status names the
+    /// claim.
     pub key: Option<ObjectKey>,
     /// Whether the pod's status says that the entry needs no claim.
     pub is_unneeded: bool,
@@ -48,7 +49,7 @@ pub fn resolve(pod: &Pod) -> Vec<ResolvedEntry<'_>> {
     resolved.collect()
 }
 
-/// The metadata of a claim that belongs to a pod.
+/// Builds the metadata for a claim that the pod owns.
 pub fn owned_by(pod: &Pod, name_prefix: String) -> ObjectMeta {
     let owner = OwnerReference { block_owner_deletion: None, ..controller_reference(pod) };
     ObjectMeta {
@@ -85,7 +86,8 @@ pub fn consumer(pod: &Pod) -> ResourceClaimConsumerReference {
     ResourceClaimConsumerReference { api_group: None, resource: "pods".to_owned(), name, uid }
 }
 
-/// The pod that a consumer is, if it is one.
+/// Returns the key of the pod that a claim's consumer refers to, or `None` if the consumer is not a
+/// pod.
 pub fn pod_key(
     claim: &ResourceClaim,
     consumer: &ResourceClaimConsumerReference,
@@ -118,9 +120,9 @@ pub enum DeviceBindingError {
     Timeout(String),
 }
 
-/// Whether the drivers have set all binding conditions of the allocated devices.
+/// Returns whether the drivers have set all binding conditions of the allocated devices.
 ///
-/// *Errors*: a driver reports a failure, or has taken longer than `timeout`.
+/// *Errors*: a driver reports a failure or takes longer than `timeout`.
 pub fn devices_are_ready(
     claim: &ResourceClaim,
     timeout: Duration,

@@ -1,4 +1,4 @@
-//! Taints of devices: which devices a rule taints, and what tolerates a taint.
+//! Device taints: which devices a rule selects, and which tolerations match a taint.
 
 use std::fmt;
 
@@ -41,7 +41,8 @@ impl fmt::Display for DeviceId {
     }
 }
 
-/// A rule without a selector selects no device; an empty selector selects all.
+/// Returns whether the rule selects the device. A rule without a selector selects no device, and an
+/// empty selector selects all.
 pub fn rule_selects(rule: &DeviceTaintRule, id: &DeviceId) -> bool {
     rule.spec.device_selector.as_ref().is_some_and(|it| {
         let pairs = [(&it.driver, &id.driver), (&it.pool, &id.pool), (&it.device, &id.name)];

@@ -1,21 +1,21 @@
-//! Node selectors, as pods, volumes and devices carry them.
+//! Evaluates the node selectors of pods, volumes and devices.
 
 use k8s_openapi::api::core::v1::{Node, NodeSelector, NodeSelectorRequirement, NodeSelectorTerm};
 use kube::ResourceExt;
 use values::selector::Operator;
 
-/// Whether one of the terms selects the node.
+/// Returns whether any term of the selector matches the node.
 pub fn selects_node(selector: &NodeSelector, node: &Node) -> bool {
     selector.node_selector_terms.iter().any(|term| term_selects_node(term, node))
 }
 
-/// Whether the node meets all requirements of the term. An empty term selects no node.
+/// Returns whether the node meets all requirements of the term. An empty term matches no node.
 pub fn term_selects_node(term: &NodeSelectorTerm, node: &Node) -> bool {
     let labels = term.match_expressions.as_deref().unwrap_or_default();
     let fields = term.match_fields.as_deref().unwrap_or_default();
     !(labels.is_empty() && fields.is_empty())
         && labels.iter().all(|label| is_met(label, node.labels().get(&label.key)))
-        // The API allows no field but `metadata.name`.
+        // `metadata.name` is the only field that the API allows here.
         && fields.iter().all(|field| is_met(field, node.metadata.name.as_ref()))
 }
 

@@ -1,22 +1,23 @@
-//! Owner references: who manages an object, and how to claim one.
+//! Helpers for owner references: finding an object's controller and building a controller
+//! reference.
 
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::{ObjectMeta, OwnerReference};
 use kube::Resource;
 
-/// The owner that manages the object (`controller: true`), of which there is at most one.
+/// Returns the object's controlling owner (`controller: true`). There is at most one.
 pub fn controller_of(meta: &ObjectMeta) -> Option<&OwnerReference> {
     let owners = meta.owner_references.as_deref().unwrap_or_default();
     owners.iter().find(|owner| owner.controller == Some(true))
 }
 
-/// Whether `owner` manages the object.
+/// Returns whether `owner` is the object's controller.
 pub fn is_controlled_by<K: Resource>(meta: &ObjectMeta, owner: &K) -> bool {
     let uid = owner.meta().uid.as_deref();
     uid.is_some() && controller_of(meta).map(|o| o.uid.as_str()) == uid
 }
 
-/// The reference by which `owner` manages what it creates. Its deletion in the foreground waits for
-/// the object.
+/// Builds the controller reference that `owner` puts on the objects it creates. Foreground deletion
+/// of the owner waits for these objects.
 pub fn controller_reference<K: Resource<DynamicType = ()>>(owner: &K) -> OwnerReference {
     OwnerReference {
         api_version: K::api_version(&()).into_owned(),
@@ -28,7 +29,7 @@ pub fn controller_reference<K: Resource<DynamicType = ()>>(owner: &K) -> OwnerRe
     }
 }
 
-/// Whether the object is on its way out.
+/// Returns whether the object has a deletion timestamp.
 pub fn is_being_deleted(meta: &ObjectMeta) -> bool {
     meta.deletion_timestamp.is_some()
 }

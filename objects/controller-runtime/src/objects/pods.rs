@@ -1,4 +1,4 @@
-//! What a pod's status says, as several controllers need it.
+//! Helpers that read a pod's status and build pods, shared by several controllers.
 
 use std::collections::{HashMap, HashSet};
 
@@ -12,44 +12,45 @@ use kube::Resource;
 use crate::objects::ownership::is_being_deleted;
 use crate::times::saturating_add;
 
-/// The pod's phase; empty if it has none yet.
+/// Returns the pod's phase, or an empty string if it has none yet.
 pub fn phase(pod: &Pod) -> &str {
     pod.status.as_ref().and_then(|s| s.phase.as_deref()).unwrap_or_default()
 }
 
-/// Whether the pod will never run again.
+/// Returns whether the pod has succeeded or failed, and so will never run again.
 pub fn is_finished(pod: &Pod) -> bool {
     matches!(phase(pod), "Succeeded" | "Failed")
 }
 
-/// Whether the pod runs or may still come to run, and is not on its way out.
+/// Returns whether the pod has not finished and is not being deleted.
 pub fn is_active(pod: &Pod) -> bool {
     !is_finished(pod) && !is_being_deleted(&pod.metadata)
 }
 
-/// Whether the pod is on its way out and may still run.
+/// Returns whether the pod is being deleted but may still be running.
 pub fn is_terminating(pod: &Pod) -> bool {
     !is_finished(pod) && is_being_deleted(&pod.metadata)
 }
 
-/// A condition of the pod by its type.
+/// Returns the pod's condition of the given type.
 pub fn condition<'a>(pod: &'a Pod, type_: &str) -> Option<&'a PodCondition> {
     let conditions = pod.status.as_ref().and_then(|s| s.conditions.as_deref());
     conditions.unwrap_or_default().iter().find(|c| c.type_ == type_)
 }
 
-/// Since when the pod has been ready, if it is.
+/// Returns the time since which the pod has been ready, or `None` if it is not ready.
 pub fn ready_since(pod: &Pod) -> Option<Timestamp> {
     let ready = condition(pod, "Ready").filter(|c| c.status == "True")?;
     Some(ready.last_transition_time.as_ref().map_or(Timestamp::UNIX_EPOCH, |t| t.0))
 }
 
-/// Whether the pod serves.
+/// Returns whether the pod's `Ready` condition is `True`.
 pub fn is_ready(pod: &Pod) -> bool {
     ready_since(pod).is_some()
 }
 
-/// How long until the pod counts as available: zero if it does; none if it is not even ready.
+/// Returns the time until the pod counts as available. The result is zero if it is available, and
+/// `None` if it is not ready.
 pub fn until_available(
     pod: &Pod,
     min_ready_seconds: i32,
@@ -60,7 +61,7 @@ pub fn until_available(
     Some(at.duration_since(now).max(SignedDuration::ZERO).unsigned_abs())
 }
 
-/// The statuses of the pod's containers of all roles, by name.
+/// Returns the statuses of the pod's regular, init and ephemeral containers, keyed by name.
 pub fn container_statuses(pod: &Pod) -> HashMap<&str, &ContainerStatus> {
     let lists = pod.status.iter().flat_map(|it| {
         [&it.ephemeral_container_statuses, &it.init_container_statuses, &it.container_statuses]
@@ -68,7 +69,7 @@ pub fn container_statuses(pod: &Pod) -> HashMap<&str, &ContainerStatus> {
     lists.flatten().flatten().map(|status| (status.name.as_str(), status)).collect()
 }
 
-/// The statuses of the init containers that run beside the others.
+/// Returns the statuses of the pod's sidecars, which are init containers that keep running.
 pub fn sidecar_statuses(pod: &Pod) -> impl Iterator<Item = &ContainerStatus> {
     let containers = pod.spec.iter().flat_map(|spec| spec.init_containers.iter().flatten());
     let sidecars = containers.filter(|it| it.restart_policy.as_deref() == Some("Always"));
@@ -77,12 +78,13 @@ pub fn sidecar_statuses(pod: &Pod) -> impl Iterator<Item = &ContainerStatus> {
     statuses.filter(move |status| names.contains(&status.name))
 }
 
-/// The pod's node, once it has one.
+/// Returns the name of the pod's node, if the pod is scheduled.
 pub fn node_name(pod: &Pod) -> Option<&str> {
     pod.spec.as_ref()?.node_name.as_deref().filter(|name| !name.is_empty())
 }
 
-/// A pod by a template, named and managed by `owner`.
+/// Builds a pod from a template, with a generated name based on `owner` and the given owner
+/// reference.
 pub fn from_template<K: Resource>(
     owner: &K,
     reference: OwnerReference,
@@ -104,13 +106,16 @@ pub fn from_template<K: Resource>(
     }
 }
 
-/// What generated pod names begin with: the owner's name and a dash, unless that is too long.
+/// Returns the prefix for generated pod names: the owner's name plus a dash, unless the dash would
+/// make it too long.
 fn name_prefix(owner: &str) -> String {
-    // A pod's name is at most 253 bytes, and the server cuts the prefix for its own five.
+    // A pod's name has at most 253 bytes. The server truncates the prefix to fit its five random
+    // characters.
     if owner.len() >= 253 { owner.to_owned() } else { format!("{owner}-") }
 }
 
-/// A reference to a pod by its parts, for events about pods that are only known by name.
+/// Builds a pod reference from a namespace and name, for events about pods that are known only by
+/// name.
 pub fn reference(namespace: &str, name: &str) -> ObjectReference {
     ObjectReference {
         api_version: Some("v1".into()),

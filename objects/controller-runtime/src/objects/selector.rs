@@ -1,17 +1,17 @@
-//! Label selectors, as objects carry them.
+//! Evaluates the label selectors in API objects.
 //!
-//! Invariant: a selector that does not parse selects nothing: acting on too little heals, acting on
-//! too much does not.
+//! Invariant: an invalid selector matches nothing, because acting on too few objects is recoverable
+//! and acting on too many is not.
 
 use std::collections::BTreeMap;
 
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::{LabelSelector, LabelSelectorRequirement};
 use values::selector::Operator;
 
-/// Labels of an object.
+/// The labels of an object.
 pub type Labels = BTreeMap<String, String>;
 
-/// Whether the selector selects an object with these labels. An empty selector selects all.
+/// Returns whether the selector matches these labels. An empty selector matches everything.
 pub fn selects(selector: &LabelSelector, labels: Option<&Labels>) -> bool {
     let empty = Labels::new();
     let labels = labels.unwrap_or(&empty);
@@ -27,13 +27,13 @@ fn requirement_met(requirement: &LabelSelectorRequirement, labels: &Labels) -> b
     operator.is_some_and(|operator| operator.holds(label, values))
 }
 
-/// Whether the selector says nothing and so would select all.
+/// Returns whether the selector has no requirements and would therefore match everything.
 pub fn is_empty(selector: &LabelSelector) -> bool {
     selector.match_labels.as_ref().is_none_or(BTreeMap::is_empty)
         && selector.match_expressions.as_ref().is_none_or(Vec::is_empty)
 }
 
-/// Compat: messages show a selector as Go prints its structure.
+/// Formats a selector for messages. Compat: the format is the one in which Go prints the struct.
 pub fn as_go_prints(selector: Option<&LabelSelector>) -> String {
     let Some(selector) = selector else { return "nil".to_owned() };
     let mut text = "&LabelSelector{MatchLabels:map[string]string{".to_owned();

@@ -1,15 +1,15 @@
-//! Whether a pod tolerates a taint of a node.
+//! Matches the tolerations of a pod against the taints of a node.
 
 use k8s_openapi::api::core::v1::{Taint, Toleration};
 
-/// Whether this toleration covers the taint, for however long.
+/// Returns whether the toleration matches the taint, regardless of `tolerationSeconds`.
 pub fn tolerates(toleration: &Toleration, taint: &Taint) -> bool {
     let same = |said: &Option<String>, is: &str| said.as_deref().unwrap_or("") == is;
     let effect = same(&toleration.effect, "") || same(&toleration.effect, &taint.effect);
     let key = same(&toleration.key, "") || same(&toleration.key, &taint.key);
     let value = match toleration.operator.as_deref() {
         Some("Exists") => true,
-        // An empty key tolerates all only with `Exists`.
+        // An empty key matches all taints only with the operator `Exists`.
         _ => {
             same(&toleration.key, &taint.key)
                 && same(&toleration.value, taint.value.as_deref().unwrap_or(""))

@@ -1,16 +1,16 @@
-//! The work queue: which keys are to be looked at, each at most once at a time.
+//! The work queue, which holds the keys to reconcile and gives each key to at most one worker at a
+//! time.
 //!
-//! Invariants: a key that is waiting is not added twice; a key that is being worked on is not
-//! handed to a second worker, but is waiting again after its worker is done if it was added
-//! meanwhile. A delayed key becomes an ordinary one when its time has come.
+//! Invariants: a waiting key is not added twice. A key that is being processed is not given to a
+//! second worker; if it is added in the meantime, it is queued again when its worker is done. A
+//! delayed key is queued normally once its delay has passed.
 //!
-//! A paced queue lets a key rest for a moment before it is worked on again because of what came in
-//! meanwhile: a burst of events about one key becomes a few looks at it, and the first look is not
-//! delayed.
+//! A paced queue briefly holds back a key that was added again while being processed. A burst of
+//! events for one key thus causes only a few reconciliations, and the first is not delayed.
 //!
-//! Namespaces take turns, and the keys of one namespace are handed out in order.
+//! Namespaces are served round-robin, and the keys of one namespace are handed out in order.
 //!
-//! Must not know: what the keys mean, besides their namespaces.
+//! Must not know: what the keys mean, apart from their namespaces.
 
 mod ready_keys;
 
@@ -26,18 +26,19 @@ use tokio::time::Instant;
 
 use crate::key::ObjectKey;
 
-/// The delay after the first failure; it doubles with each.
+/// The retry delay after the first failure. It doubles with each further failure.
 const RETRY_MIN: Duration = Duration::from_millis(5);
 /// The longest delay after a failure.
 const RETRY_MAX: Duration = Duration::from_secs(60);
 
-/// Delays come from objects, and may exceed what the clock can hold. A reconciler that is called
-/// early asks for the rest.
+/// The maximum delay of a key. Delays come from objects and could overflow the clock. A reconciler
+/// that is called early requests the remaining delay.
 const DELAY_MAX: Duration = Duration::from_secs(24 * 3600);
 
 /// A key of a [`Queue`].
 pub trait QueueKey: Eq + Hash + Ord + Clone {
-    /// The namespace whose share of the workers the key uses; empty for none.
+    /// Returns the namespace whose share of the workers the key uses, or an empty string if it has
+    /// none.
     fn namespace(&self) -> &str {
         ""
     }
@@ -52,7 +53,7 @@ impl QueueKey for ObjectKey {
 impl QueueKey for String {}
 impl QueueKey for &str {}
 
-/// A queue of keys. Cheap to clone; all clones are the same queue.
+/// A work queue of keys. It is cheap to clone, and all clones share the same queue.
 #[derive(Debug)]
 pub struct Queue<T> {
     inner: Arc<SharedQueue<T>>,
@@ -68,7 +69,8 @@ impl<T> Clone for Queue<T> {
 struct SharedQueue<T> {
     state: Mutex<QueueState<T>>,
     changed: Notify,
-    /// How long a key rests; zero for a queue that is not paced.
+    /// How long a key that was added again during processing is held back. Zero if the queue is not
+    /// paced.
     pace: Duration,
 }
 
@@ -79,9 +81,10 @@ struct QueueState<T> {
     dirty: HashSet<T>,
     working: HashSet<T>,
     delayed: BTreeSet<(Instant, T)>,
-    /// The entries of `delayed` that [`Queue::revisit`] made.
+    /// The entries of `delayed` that [`Queue::revisit`] created.
     revisits: HashMap<T, Instant>,
-    /// Keys that were added again while worked on and rest now; they stay in `dirty`.
+    /// Keys that were added again while being processed and are now held back by the pacing. They
+    /// stay in `dirty`.
     resting: BTreeSet<(Instant, T)>,
     failures: HashMap<T, u32>,
 }
@@ -93,12 +96,13 @@ impl<T: QueueKey> Default for Queue<T> {
 }
 
 impl<T: QueueKey> Queue<T> {
-    /// An empty queue.
+    /// Creates an empty queue.
     pub fn new() -> Self {
         Self::paced(Duration::ZERO)
     }
 
-    /// An empty queue whose keys rest for `pace` where they would follow upon themselves.
+    /// Creates an empty queue in which a key that is added again during processing waits for `pace`
+    /// before it is handed out again.
     pub fn paced(pace: Duration) -> Self {
         let state = QueueState {
             ready: ReadyKeys::new(),
@@ -114,30 +118,32 @@ impl<T: QueueKey> Queue<T> {
         }
     }
 
-    /// Hands out at most this many keys of one namespace at a time. Must precede [`Self::next`].
+    /// Limits how many keys of one namespace are processed concurrently. Must be called before
+    /// [`Self::next`].
     pub(crate) fn limit_each_namespace(&self, workers: usize) {
         self.inner.state.lock().ready.taken_max = workers;
     }
 
-    /// Asks for the key to be looked at.
+    /// Queues the key for reconciliation.
     pub fn add(&self, key: T) {
         if self.inner.state.lock().add(key) {
             self.inner.changed.notify_one();
         }
     }
 
-    /// Asks for the key to be looked at after `delay`. Several delays of one key all count.
+    /// Queues the key after `delay`. If a key has several pending delays, each of them queues it.
     pub fn add_after(&self, key: T, delay: Duration) {
         if delay.is_zero() {
             return self.add(key);
         }
         self.inner.state.lock().delayed.insert((Instant::now() + delay.min(DELAY_MAX), key));
-        // A waiting worker must learn of an earlier time than the one it sleeps until.
+        // Wake a waiting worker, because this time may be earlier than the one that it is sleeping
+        // until.
         self.inner.changed.notify_one();
     }
 
-    /// As [`Self::add_after`], in place of the key's last revisit. Otherwise each change of an
-    /// object that is checked periodically would start one more series of checks.
+    /// Like [`Self::add_after`], but replaces the key's previous revisit. Otherwise each change to
+    /// a periodically checked object would start another series of checks.
     pub fn revisit(&self, key: T, delay: Duration) {
         let (mut state, at) = (self.inner.state.lock(), Instant::now() + delay.min(DELAY_MAX));
         if let Some(earlier) = state.revisits.insert(key.clone(), at) {
@@ -147,7 +153,7 @@ impl<T: QueueKey> Queue<T> {
         self.inner.changed.notify_one();
     }
 
-    /// Asks for the key to be looked at again after a failure, each time later than the last.
+    /// Queues the key again after a failure, with exponential backoff.
     pub fn retry(&self, key: T) {
         let delay = {
             let mut state = self.inner.state.lock();
@@ -159,18 +165,18 @@ impl<T: QueueKey> Queue<T> {
         self.add_after(key, delay);
     }
 
-    /// The key's work succeeded: its next failure is its first again.
+    /// Resets the key's backoff after a successful reconciliation.
     pub fn forget(&self, key: &T) {
         self.inner.state.lock().failures.remove(key);
     }
 
-    /// How often the key failed in a row.
+    /// Returns the number of consecutive failures of the key.
     pub fn failures(&self, key: &T) -> u32 {
         self.inner.state.lock().failures.get(key).copied().unwrap_or_default()
     }
 
-    /// Waits for a key to work on. Every key taken must be given back by [`Queue::done`].
-    /// Cancellation safe: a dropped wait takes nothing.
+    /// Waits for a key to process. Every returned key must be passed to [`Queue::done`]. This is
+    /// cancellation safe: a dropped future takes no key.
     pub async fn next(&self) -> T {
         loop {
             let until = {
@@ -194,7 +200,7 @@ impl<T: QueueKey> Queue<T> {
         }
     }
 
-    /// The key taken by [`Queue::next`] is no longer being worked on.
+    /// Marks a key returned by [`Queue::next`] as processed.
     pub fn done(&self, key: &T) {
         let mut state = self.inner.state.lock();
         if !state.working.remove(key) {
@@ -212,14 +218,14 @@ impl<T: QueueKey> Queue<T> {
         }
     }
 
-    /// How many keys are waiting, without the delayed ones.
+    /// Returns the number of waiting keys, excluding delayed ones.
     pub fn waiting(&self) -> usize {
         self.inner.state.lock().ready.len()
     }
 }
 
 impl<T: QueueKey> QueueState<T> {
-    /// Whether a worker has something new to take.
+    /// Adds the key. Returns whether it became newly available to a worker.
     fn add(&mut self, key: T) -> bool {
         if !self.dirty.insert(key.clone()) || self.working.contains(&key) {
             return false;
@@ -246,7 +252,7 @@ impl<T: QueueKey> QueueState<T> {
         }
     }
 
-    /// When the next delayed or resting key is ready.
+    /// Returns the time at which the next delayed or held-back key becomes ready.
     fn next_time(&self) -> Option<Instant> {
         let first = |keys: &BTreeSet<(Instant, T)>| keys.first().map(|(at, _)| *at);
         [first(&self.delayed), first(&self.resting)].into_iter().flatten().min()

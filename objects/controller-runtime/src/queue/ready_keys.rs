@@ -1,7 +1,7 @@
-//! The keys of a queue that wait for a worker, in an order that is fair to namespaces.
+//! The keys of a queue that are waiting for a worker, served round-robin by namespace.
 //!
-//! Invariant: `turns` lists, once each, the namespaces that have a waiting key and fewer than
-//! `taken_max` keys with workers.
+//! Invariant: `turns` lists each namespace that has a waiting key and fewer than `taken_max` keys
+//! in progress, exactly once.
 
 use std::collections::{HashMap, VecDeque};
 

@@ -1,9 +1,8 @@
-//! Old tokens of service accounts: fills Secrets of the type `kubernetes.io/service-account-token`,
-//! and deletes those whose account is gone.
+//! The token controller for legacy ServiceAccount tokens. It populates Secrets of the type
+//! `kubernetes.io/service-account-token`, and deletes them when their ServiceAccount is gone.
 //!
-//! Invariants: a Secret is changed only in the very version that was judged; a token that is there
-//! is never replaced.
-//! *Source*: the tokens controller of kube-controller-manager 1.37.
+//! Invariants: a Secret is changed only at the resource version that was inspected; an existing
+//! token is never replaced. *Source*: the tokens controller of kube-controller-manager 1.37.
 
 use std::sync::Arc;
 
@@ -26,7 +25,7 @@ use serde_json::{Value, json};
 const ACCOUNT_NAME: &str = "kubernetes.io/service-account.name";
 const ACCOUNT_UID: &str = "kubernetes.io/service-account.uid";
 
-/// Runs until shutdown; does nothing without a key to sign with.
+/// Runs the token controller until shutdown. Does nothing without a signing key.
 pub async fn run(context: Context, key: Option<SigningKey>, root_ca: Option<String>) {
     let Some(key) = key else { return };
     let filler = Arc::new(Filler {
@@ -87,7 +86,7 @@ impl Filler {
             let preconditions = Preconditions { uid: secret.uid(), resource_version: None };
             let how = DeleteParams::default().preconditions(preconditions);
             return match ignore_not_found(api.delete(&key.name, &how).await) {
-                // Another Secret has its name by now.
+                // The conflict means that another Secret has taken this name in the meantime.
                 Err(error) if is_conflict(&error) => Ok(None),
                 other => Ok(other.map(|_| None)?),
             };
@@ -105,13 +104,13 @@ impl Filler {
             "data": wanted,
         });
         match ignore_not_found(api.update_fields(&key.name, None, &fields).await) {
-            // The change that came first is seen, and the Secret looked at again.
+            // The conflicting change will trigger another reconciliation of the Secret.
             Err(error) if is_conflict(&error) => Ok(None),
             other => Ok(other.map(|_| None)?),
         }
     }
 
-    /// The account that a Secret names, if it is there.
+    /// Returns the ServiceAccount that a Secret refers to, if it exists.
     async fn account(
         &self,
         secret: &Secret,
@@ -131,7 +130,7 @@ impl Filler {
         Ok(account.filter(is_meant).map(Arc::new))
     }
 
-    /// The data that a Secret lacks.
+    /// Returns the data entries that a token Secret is missing.
     fn missing(&self, secret: &Secret, account: &ServiceAccount) -> Result<Value, Error> {
         let has = |key: &str| {
             let data = secret.data.as_ref().and_then(|data| data.get(key));
@@ -156,7 +155,7 @@ impl Filler {
         Ok(data)
     }
 
-    /// Takes a Secret that is gone out of the accounts that list it.
+    /// Removes a deleted Secret from the ServiceAccounts that list it.
     async fn forget(&self, key: &ObjectKey) -> Result<(), Error> {
         for account in self.accounts.in_namespace(&key.namespace) {
             let listed = account.secrets.iter().flatten();

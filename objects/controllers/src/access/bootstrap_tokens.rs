@@ -1,5 +1,5 @@
-//! Bootstrap tokens, by which `kubeadm join` gets in: each signs the ConfigMap `cluster-info`, so
-//! that its holder can trust the cluster, and is deleted when it has expired.
+//! Controllers for the bootstrap tokens that `kubeadm join` uses. Each token signs the ConfigMap
+//! `cluster-info`, so that its holder can trust the cluster, and is deleted when it expires.
 
 use std::sync::Arc;
 
@@ -87,7 +87,7 @@ impl ClusterInfoSigner {
     }
 }
 
-/// The token's entry in `cluster-info`, if it is valid and may sign.
+/// Returns the token's signature entry for `cluster-info`, if the token is valid and may sign.
 fn signature(token: &Secret, kubeconfig: &str, now: Timestamp) -> Option<(String, String)> {
     let (id, secret) = (field(token, "token-id")?, field(token, "token-secret")?);
     let may_sign = id.len() == 6
@@ -99,7 +99,8 @@ fn signature(token: &Secret, kubeconfig: &str, now: Timestamp) -> Option<(String
         .then(|| (format!("{SIGNATURE_PREFIX}{id}"), detached_signature(kubeconfig, &id, &secret)))
 }
 
-/// A token whose expiration is invalid counts as expired.
+/// Returns the expiration time of a bootstrap token. A token with an invalid expiration counts as
+/// expired.
 fn expiry(secret: &Secret) -> Option<Timestamp> {
     let text = field(secret, "expiration").filter(|_| is_bootstrap_token(secret))?;
     Some(values::time::parse_saturating(&text).unwrap_or(Timestamp::UNIX_EPOCH))

@@ -1,6 +1,7 @@
-//! ClusterRoles that gather others: their rules are those of all roles that their selectors select.
+//! ClusterRole aggregation: an aggregated role gets the rules of all roles that match its
+//! selectors.
 //!
-//! Invariant: a role never gathers itself. Roles that gather each other come to rest.
+//! Invariant: a role never aggregates itself. Roles that aggregate each other converge.
 
 use std::collections::HashSet;
 use std::sync::Arc;
@@ -19,7 +20,7 @@ use kube::api::{Patch, PatchParams};
 use kube::{Client, ResourceExt};
 use serde_json::json;
 
-/// Runs until shutdown.
+/// Runs the aggregation controller until shutdown.
 pub async fn run(context: Context) {
     let gatherer = Arc::new(RuleGatherer {
         client: context.client.clone(),
@@ -30,7 +31,7 @@ pub async fn run(context: Context) {
         return;
     }
 
-    // Any role may be one that others gather, before and after the change: all look again.
+    // Any role may match a selector before or after the change, so requeue all aggregated roles.
     on_change(&gatherer.roles, &gatherer, |it, _| it.wake_all());
     reconcile_keys(
         &context,
@@ -71,7 +72,8 @@ impl RuleGatherer {
     }
 }
 
-/// The rules that a role should have, each once; none if it gathers no others.
+/// Returns the deduplicated rules that an aggregated role should have; `None` if the role has no
+/// aggregation rule.
 fn gathered(role: &ClusterRole, mut all: Vec<Arc<ClusterRole>>) -> Option<Vec<PolicyRule>> {
     let selectors = role.aggregation_rule.as_ref()?.cluster_role_selectors.iter().flatten();
     all.retain(|other| other.name_any() != role.name_any());

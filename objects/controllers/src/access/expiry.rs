@@ -1,4 +1,4 @@
-//! A controller that deletes objects when their time is over.
+//! A generic controller that deletes objects when they expire.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -11,10 +11,11 @@ use controller_runtime::objects::ownership::is_being_deleted;
 use controller_runtime::queue::Queue;
 use jiff::Timestamp;
 
-/// The wall clock may be set while a key waits.
+/// The maximum wait before an expiry time is rechecked, because the wall clock may be changed in
+/// the meantime.
 const WAIT_MAX: Duration = Duration::from_secs(3600);
 
-/// Runs until shutdown. Objects for which `expiry` returns none stay.
+/// Deletes expired objects until shutdown. Objects for which `expiry` returns `None` are kept.
 pub(crate) async fn delete_expired<K: InformerKind>(
     context: Context,
     name: &'static str,

@@ -1,7 +1,8 @@
-//! Token Secrets that clusters before Kubernetes 1.24 generated for each ServiceAccount: one that
-//! is unused for a period is marked invalid, and deleted after another.
+//! Cleans up the token Secrets that clusters before Kubernetes 1.24 generated for each
+//! ServiceAccount. A token that is unused for one period is marked invalid, and is deleted after a
+//! second period.
 //!
-//! Invariant: nothing happens until the API server has tracked their use for a whole period.
+//! Invariant: nothing happens until the API server has tracked token use for a whole period.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -98,7 +99,8 @@ impl LegacyTokenCleaner {
         Ok(Some(DAY))
     }
 
-    /// An account lists its generated tokens, and not those that a person made.
+    /// Returns whether a token was generated automatically. A ServiceAccount lists its generated
+    /// tokens, but not manually created ones.
     fn was_generated(&self, secret: &Secret) -> bool {
         let note =
             |part| secret.annotations().get(&format!("kubernetes.io/service-account.{part}"));
@@ -124,7 +126,8 @@ fn day_of(time: Timestamp) -> Date {
     Offset::UTC.to_datetime(time).date()
 }
 
-/// Every field by which a pod refers to a Secret has "secret" in its name.
+/// Returns whether a part of a pod spec refers to the named Secret. Every field by which a pod
+/// refers to a Secret has "secret" in its name.
 fn names_secret(field: &str, value: &Value, name: &str) -> bool {
     let is_reference = || field.to_ascii_lowercase().contains("secret");
     match value {

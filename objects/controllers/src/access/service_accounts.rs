@@ -1,8 +1,8 @@
-//! What every namespace has from its beginning: the ServiceAccount `default`, and the ConfigMap by
-//! which pods know the API server's certificate authority.
+//! Creates the objects that every namespace has: the ServiceAccount `default`, and the ConfigMap
+//! that gives pods the API server's CA certificate.
 //!
-//! Invariant: both come back when they are deleted, and the ConfigMap's data are restored when they
-//! are changed, as long as the namespace is not on its way out.
+//! Invariant: unless the namespace is terminating, both are recreated when they are deleted, and
+//! the ConfigMap's data is restored when it is changed.
 
 use std::sync::Arc;
 
@@ -25,18 +25,18 @@ use kube::{Client, ResourceExt};
 use serde::Serialize;
 
 const ACCOUNT: &str = "default";
-/// The ConfigMap with the certificate authority.
+/// The name of the ConfigMap that holds the CA certificate.
 pub(crate) const ROOT_CA: &str = "kube-root-ca.crt";
 const DESCRIPTION: &str = "kubernetes.io/description";
 
-/// Waits until pods can be made in the namespace `default`: until then they are refused, since
-/// their account is not there.
+/// Waits until pods can be created in the namespace `default`. They are rejected until its
+/// ServiceAccount exists.
 ///
-/// *Errors*: the server does not answer, or its answer ends.
+/// *Errors*: the server does not respond, or the watch breaks.
 pub async fn pods_can_be_made(client: &Client) -> Result<(), kube::Error> {
     let accounts = Api::<ServiceAccount>::namespaced(client.clone(), "default");
     let this_one = WatchParams::default().fields(&format!("metadata.name={ACCOUNT}"));
-    // From version 0 on, a watch begins with what is there.
+    // A watch from resource version 0 begins with the existing objects.
     let mut events = watch(&accounts.endpoint, &this_one, "0").await?;
     while let Some(event) = events.next().await {
         if split_event(&event.map_err(kube::Error::ReadEvents)?)?.0 == "ADDED" {

@@ -1,8 +1,8 @@
-//! Checks the expressions of each ValidatingAdmissionPolicy against the schemas of the kinds that
-//! it names, and writes what it finds to `status.typeChecking`.
+//! Type-checks the expressions of each ValidatingAdmissionPolicy against the schemas of the kinds
+//! that it matches, and writes the warnings to `status.typeChecking`.
 //!
-//! Invariant: a policy is checked once for each generation. A warning does not keep it from
-//! running.
+//! Invariant: a policy is checked once for each generation. A warning does not stop the policy from
+//! being enforced.
 
 mod shapes;
 
@@ -29,7 +29,8 @@ use self::shapes::{KindName, KindShapes};
 const NAME: &str = "validatingadmissionpolicy-status";
 /// Compat: no more kinds are checked after one rule has named this many.
 const KINDS_MAX: usize = 10;
-/// A rule names the product of its groups, versions and resources.
+/// The maximum number of resource lookups for a policy. A rule matches every combination of its
+/// groups, versions and resources.
 const LOOKUPS_MAX: usize = 10_000;
 
 /// Runs the controller until the shutdown.
@@ -58,7 +59,8 @@ async fn reconcile(
         return Ok(None);
     };
     let warnings = warnings(spec, compilers(client.clone(), spec).await?);
-    // An apply would remove `typeChecking` with its last warning, and it says that the check ran.
+    // Use a merge patch. An apply would remove `typeChecking` together with its last warning, but
+    // the field shows that the check ran.
     let checking = json!({"expressionWarnings": warnings});
     let status = Patch::Merge(json!({
         "metadata": {"resourceVersion": policy.resource_version()},
@@ -69,7 +71,7 @@ async fn reconcile(
     Ok(None)
 }
 
-/// One compiler for each kind that the policy names and that has a schema.
+/// Returns one compiler for each kind that the policy matches and that has a schema.
 async fn compilers(
     client: Client,
     spec: &ValidatingAdmissionPolicySpec,
@@ -99,12 +101,13 @@ async fn compilers(
     Ok(compilers)
 }
 
-/// The kinds that rules name without wildcards and subresources.
+/// Returns the kinds that the policy's rules name without wildcards or subresources.
 async fn named_kinds(
     shapes: &mut KindShapes,
     spec: &ValidatingAdmissionPolicySpec,
 ) -> Result<BTreeSet<KindName>, Error> {
-    // They become parts of paths, and a rule may have any text.
+    // Keep only valid names, because they become parts of URL paths and a rule may contain any
+    // text.
     let plain = |names: &Option<Vec<String>>| -> BTreeSet<String> {
         let is_plain =
             |name: &&String| name.is_empty() || values::formats::dns_subdomain(name).is_empty();

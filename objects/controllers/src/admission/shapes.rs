@@ -1,4 +1,4 @@
-//! The shapes of kinds, from the API server's discovery and OpenAPI documents.
+//! Derives the CEL shapes of kinds from the API server's discovery and OpenAPI documents.
 
 use std::collections::HashMap;
 use std::fmt;
@@ -10,7 +10,7 @@ use controller_runtime::error::{Error, ignore_not_found};
 use kube::Client;
 use serde_json::{Value, json};
 
-/// A kind in one version.
+/// The group, version and name of a kind.
 #[derive(Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct KindName {
     group: String,
@@ -30,10 +30,10 @@ impl fmt::Display for KindName {
     }
 }
 
-/// Fetches each document once.
+/// Looks up kinds and their shapes, fetching each document only once.
 pub(super) struct KindShapes {
     client: Client,
-    /// By their paths; null for one that is missing.
+    /// The fetched documents by URL path; null for a document that does not exist.
     documents: HashMap<String, Value>,
 }
 
@@ -42,7 +42,7 @@ impl KindShapes {
         Self { client, documents: HashMap::new() }
     }
 
-    /// The kind of a resource; none if it is not served.
+    /// Returns the kind of a resource; `None` if the resource is not served.
     pub(super) async fn kind(
         &mut self,
         group: &str,
@@ -54,7 +54,7 @@ impl KindShapes {
         Ok(found.and_then(|it| it["kind"].as_str()).map(|kind| KindName::new(group, version, kind)))
     }
 
-    /// The shape of a kind; none if it has no schema.
+    /// Returns the shape of a kind; `None` if it has no schema.
     pub(super) async fn shape(&mut self, name: &KindName) -> Result<Option<Arc<Shape>>, Error> {
         let KindName { group, version, kind } = name;
         let all = &self.document("/openapi/v3", group, version).await?["components"]["schemas"];
@@ -82,8 +82,8 @@ impl KindShapes {
     }
 }
 
-/// A schema with the schemas that it refers to in their places. `open` are the references on the
-/// way here: a schema inside itself becomes an object without fields.
+/// Returns a schema with its references inlined. `open` holds the references being expanded: a
+/// recursive reference becomes an object without fields.
 fn inline<'a>(schema: &'a Value, all: &'a Value, open: &mut Vec<&'a str>) -> Value {
     if let Some(reference) = schema["$ref"].as_str().or(schema["allOf"][0]["$ref"].as_str()) {
         if open.contains(&reference) {

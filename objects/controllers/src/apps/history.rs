@@ -1,7 +1,8 @@
 //! The ControllerRevisions of StatefulSets and DaemonSets: one for each pod template they have had.
 //!
 //! Invariant: a revision is found by its template and never by its name, so revisions that another
-//! controller wrote stay valid. A template that returns gets its old revision with the next number.
+//! controller wrote stay valid. A template that is used again gets its old revision with the next
+//! number.
 //!
 //! Compat: `data` is the patch that `kubectl rollout undo` sends. kubectl and
 //! kube-controller-manager compare its bytes, so it has sorted keys and Go's escapes.
@@ -32,7 +33,7 @@ use crate::pod_control::claim::claim_all;
 
 /// The label that names the revision of a pod.
 pub(super) const REVISION_LABEL: &str = "controller-revision-hash";
-/// How much of the owner's name a revision's name starts with, in characters.
+/// The maximum number of characters of the owner's name that prefix a revision's name.
 const NAME_PREFIX_MAX: usize = 223;
 
 /// Reads and writes the revisions of all owners of one kind.
@@ -46,16 +47,16 @@ pub(super) struct TemplateHistory {
 
 /// The revisions of one owner.
 pub(super) struct OwnerRevisions {
-    /// It has the owner's present template.
+    /// The revision with the owner's current template.
     pub(super) newest: Arc<ControllerRevision>,
-    /// Lowest number first.
+    /// The other revisions, lowest revision number first.
     pub(super) older: Vec<Arc<ControllerRevision>>,
     /// The new value of `status.collisionCount`.
     pub(super) collisions: i32,
 }
 
 impl TemplateHistory {
-    /// Also queues an owner whenever one of its revisions changes.
+    /// Creates the history, and queues an owner whenever one of its revisions changes.
     pub(super) fn new<K: Workload>(
         context: &Context,
         queue: Queue<ObjectKey>,
@@ -117,7 +118,8 @@ impl TemplateHistory {
                 }
                 let existing = api.get(&revision.name_any()).await?;
                 if has_template(&existing, template) {
-                    // It may belong to a deleted owner of this name, so it is not waited for.
+                    // The existing revision may belong to a deleted owner with the same name, so do
+                    // not wait for it to appear in the cache.
                     return Ok(OwnerRevisions { newest: Arc::new(existing), older, collisions });
                 }
                 collisions = collisions.wrapping_add(1);
@@ -168,12 +170,12 @@ impl TemplateHistory {
     }
 }
 
-/// The template in a revision; none if its data is something else.
+/// Returns the pod template in a revision; `None` if its data holds no valid template.
 pub(super) fn template_of(revision: &ControllerRevision) -> Option<PodTemplateSpec> {
-    // From text, as responses are read: reading from a value would compile the reader twice.
-    // The times in the data were adapted when the revision was read.
+    // Parse from text, as for responses, because parsing from a value would compile the
+    // deserializer twice. The timestamps in the data were adapted when the revision was read.
     match revision.data.0.pointer("/spec/template")? {
-        // The informer keeps it as text.
+        // The informer stores the template as JSON text.
         Value::String(text) => serde_json::from_str(text).ok(),
         template => serde_json::from_str(&template.to_string()).ok(),
     }
@@ -183,8 +185,8 @@ fn has_template(revision: &ControllerRevision, template: &PodTemplateSpec) -> bo
     template_of(revision).as_ref() == Some(template)
 }
 
-/// Compat: 32 bits of FNV-1 in decimal, each digit replaced, so that a StatefulSet's revision has
-/// the name that Kubernetes gives it.
+/// Computes the hash in a revision's name. Compat: it is 32-bit FNV-1 in decimal with each digit
+/// replaced, so that a StatefulSet's revision has the name that Kubernetes gives it.
 fn hash(data: &Value, collisions: i32) -> String {
     let text = html_safe(&format!("{data}{collisions}"));
     let sum = text

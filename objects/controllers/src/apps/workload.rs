@@ -1,4 +1,5 @@
-//! What the kinds that own pods by a selector share: finding the owner of a pod, and counting.
+//! Helpers shared by the controllers that own pods through a label selector: finding a pod's owner
+//! and counting pods.
 
 use std::borrow::Cow;
 use std::sync::Arc;
@@ -21,8 +22,8 @@ use serde::Serialize;
 
 use crate::pod_control::{OwnedPods, PodOwners};
 
-/// An owner that waits for its own writes checks again after this long, in case a broken watch
-/// skipped them.
+/// The delay after which an owner that is waiting to observe its own writes is reconciled again, in
+/// case a broken watch missed them.
 pub(super) const RECHECK: Duration = Duration::from_secs(60);
 
 /// A kind that owns the pods which it selects.
@@ -61,8 +62,9 @@ impl<K: Workload> PodOwners for Informer<K> {
     }
 }
 
-/// The key of the object's managing owner, unless a newer owner has taken that name. The owner may
-/// not be in the cache yet when its first pods are.
+/// Returns the key of the object's controlling owner, or `None` if a different owner has since
+/// taken that name. The key is returned even if the owner is not cached, because its first pods can
+/// arrive before it.
 pub(super) fn owner_key<K: Workload>(
     owners: &Informer<K>,
     object: &ObjectMeta,
@@ -73,7 +75,7 @@ pub(super) fn owner_key<K: Workload>(
     known.is_none_or(|known| known.meta().uid.as_ref() == Some(&owner.uid)).then_some(key)
 }
 
-/// The keys of the owners that select the object.
+/// Returns the keys of the owners whose selector matches the object.
 pub(super) fn adopter_keys<K: Workload>(
     owners: &Informer<K>,
     object: &ObjectMeta,
@@ -86,8 +88,8 @@ pub(super) fn adopter_keys<K: Workload>(
     owners.iter().map(|owner| ObjectKey::of(&**owner)).collect()
 }
 
-/// Queues each owner of this kind when it or one of its pods changes. `component` is the source of
-/// the events.
+/// Subscribes to changes so that an owner of kind `K` is queued whenever it or one of its pods
+/// changes. `component` is the source name of recorded events.
 pub(super) fn follow<K: Workload>(context: &Context, component: &'static str) -> Arc<OwnedPods> {
     let own = Arc::new(OwnedPods::new(context.client.clone(), context.recorder(component)));
     let owners = context.informer::<K>();
@@ -119,37 +121,38 @@ impl Availability {
         self.wait(pod).is_some_and(|wait| wait.is_zero())
     }
 
-    /// The time until the next of these pods becomes available by waiting.
+    /// Returns the time until the next of these pods has been ready for `minReadySeconds`.
     pub(super) fn next_change(self, pods: &[Arc<Pod>]) -> Option<Duration> {
         pods.iter().filter_map(|pod| self.wait(pod)).filter(|wait| !wait.is_zero()).min()
     }
 
     fn wait(self, pod: &Pod) -> Option<Duration> {
         match self.min_ready_seconds {
-            // The clock of the pod's node may be ahead of ours.
+            // Skip the time comparison, because the clock of the pod's node may be ahead of the
+            // controller's.
             0 => pods::is_ready(pod).then_some(Duration::ZERO),
             seconds => pods::until_available(pod, seconds, self.now),
         }
     }
 }
 
-/// The number of items, in the type that a status has for it.
+/// Returns the number of items as the `i32` that status fields use.
 pub(super) fn count(items: impl Iterator) -> i32 {
     i32::try_from(items.count()).unwrap_or(i32::MAX)
 }
 
-/// A count as the server returns it in a field that omits zero.
+/// Returns `None` for zero, matching status fields that the server omits when they are zero.
 pub(super) fn unless_zero(count: i32) -> Option<i32> {
     (count != 0).then_some(count)
 }
 
-/// The value of a label; empty if it is missing.
+/// Returns the value of a label, or an empty string if the label is missing.
 pub(super) fn label<'a>(object: &'a ObjectMeta, key: &str) -> &'a str {
     object.labels.as_ref().and_then(|labels| labels.get(key)).map_or("", String::as_str)
 }
 
-/// A pod for tests. Each letter of `state` is a fact: `n` the new revision (else the old one),
-/// `r` ready, `t` terminating, `f` failed.
+/// Builds a pod for tests. Each letter of `state` sets a property: `n` the new revision (otherwise
+/// the old one), `r` ready, `t` terminating, `f` failed.
 #[cfg(test)]
 pub(super) fn test_pod(name: &str, node: &str, state: &str) -> Arc<Pod> {
     let pick = |letter, yes, no| if state.contains(letter) { yes } else { no };

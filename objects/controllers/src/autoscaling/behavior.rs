@@ -1,5 +1,5 @@
-//! Turns the size that the metrics recommend into the next size: first the stabilization windows,
-//! then the rate policies and the bounds.
+//! Computes the next replica count from the count that the metrics recommend. It applies the
+//! stabilization windows first, then the rate policies and the replica bounds.
 //!
 //! Must not know: the API, the clock.
 
@@ -8,7 +8,7 @@ use std::time::Duration;
 use k8s_openapi::api::autoscaling::v2::{HPAScalingRules, HorizontalPodAutoscalerSpec};
 use tokio::time::Instant;
 
-/// The API allows no policy with a longer period.
+/// The longest scaling policy period that the API allows.
 const PERIOD_MAX: Duration = Duration::from_secs(1800);
 
 /// The reason and the message of a condition.
@@ -47,7 +47,7 @@ const FALLS_TOO_FAST: ScalingNote = note(
     "the desired replica count is decreasing faster than the maximum scale rate",
 );
 
-/// The next size, and why it differs from the recommendation.
+/// The next replica count, with the reasons why it differs from the recommendation.
 #[derive(Debug)]
 pub(super) struct ScalingStep {
     pub(super) replicas: i32,
@@ -61,16 +61,17 @@ impl ScalingStep {
     }
 }
 
-/// The recent past of one autoscaler.
+/// The recent recommendations and scale changes of one autoscaler.
 #[derive(Debug, Default)]
 pub(super) struct ScalingHistory {
     recommendations: Vec<(Instant, i32)>,
-    /// Replicas that were added, or removed if negative.
+    /// The time and size of each recent scale change. The size is negative for a scale-down.
     changes: Vec<(Instant, i32)>,
 }
 
 impl ScalingHistory {
-    /// Takes the size that the target has as the first recommendation, if there is none yet.
+    /// Records the target's current replica count as the first recommendation, if there is none
+    /// yet.
     pub(super) fn start(&mut self, current: i32, now: Instant) {
         if self.recommendations.is_empty() {
             self.recommendations.push((now, current));
@@ -82,7 +83,8 @@ impl ScalingHistory {
         self.changes.push((now, to - from));
     }
 
-    /// Records a recommendation and returns how far it is followed.
+    /// Records a recommendation and returns the replica count after stabilization and limits are
+    /// applied.
     pub(super) fn next_step(
         &mut self,
         spec: &HorizontalPodAutoscalerSpec,
@@ -103,7 +105,8 @@ impl ScalingHistory {
         let highest = recent(&self.recommendations, down_window, now).fold(recommended, i32::max);
         self.recommendations.retain(|(at, _)| now - *at < up_window.max(down_window));
         self.recommendations.push((now, recommended));
-        // Compat: without `behavior` the highest recent recommendation wins, even upwards.
+        // Compat: without `behavior`, the highest recent recommendation is used, even when scaling
+        // up.
         let stable = if behavior.is_some() { current.clamp(lowest, highest) } else { highest };
         let stabilization = match stable.cmp(&recommended) {
             std::cmp::Ordering::Less => HELD_LOW,
@@ -126,7 +129,8 @@ impl ScalingHistory {
         ScalingStep { replicas, stabilization, limit }
     }
 
-    /// The farthest size that the policies allow now. `direction` is 1 for up and -1 for down.
+    /// Returns the highest or lowest replica count that the rate policies currently allow.
+    /// `direction` is 1 for scaling up and -1 for scaling down.
     fn reach(&self, rules: &HPAScalingRules, direction: f64, current: i32, now: Instant) -> i32 {
         let current = f64::from(current);
         let distances = rules.policies.iter().flatten().map(|policy| {
@@ -160,7 +164,7 @@ mod tests {
 
     use super::*;
 
-    /// The sizes that follow from one recommendation every ten seconds.
+    /// Returns the replica counts that result from applying one recommendation every ten seconds.
     fn sizes(behavior: Value, mut current: i32, recommendations: &[i32]) -> Vec<i32> {
         let spec = json!({"minReplicas": 2, "maxReplicas": 30, "behavior": behavior});
         let spec = serde_json::from_value(spec).unwrap();

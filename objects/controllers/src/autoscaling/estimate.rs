@@ -1,7 +1,7 @@
-//! The arithmetic from a metric and its target to a number of replicas.
+//! Calculates a replica count from a metric and its target value.
 //!
-//! Invariant: pods without a usable sample can weaken a change, but never cause or reverse one.
-//! *Units*: all values are thousandths. Must not know: the API, the clock.
+//! Invariant: pods without a usable sample can dampen a scale change, but never cause or reverse
+//! one. *Units*: all values are thousandths. Must not know: the API, the clock.
 
 use std::ops::RangeInclusive;
 
@@ -9,25 +9,25 @@ use k8s_openapi::api::autoscaling::v2::{HPAScalingRules, HorizontalPodAutoscaler
 
 use super::samples::thousandths;
 
-/// What is known about the load of one pod.
+/// The metric sample of one pod, or the reason why it has none.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum PodLoad {
     Value(i64),
-    /// It should have a sample, and has none.
+    /// The pod should have a sample, but the sample is missing.
     Unknown,
-    /// It does not carry its share yet.
+    /// The pod is still starting and does not take its share of the load yet.
     Startup,
 }
 
-/// What the average pod should use.
+/// The target for the average metric value per pod.
 #[derive(Debug, Clone, Copy)]
 pub(super) enum PodTarget {
     Value(i64),
-    /// A percentage of the requests.
+    /// A percentage of the pods' resource requests.
     Utilization(i32),
 }
 
-/// The result for a metric that each pod has.
+/// The replica count and the measured averages for a per-pod metric.
 #[derive(Debug)]
 pub(super) struct PodEstimate {
     pub(super) replicas: i32,
@@ -35,10 +35,10 @@ pub(super) struct PodEstimate {
     pub(super) utilization: Option<i32>,
 }
 
-/// Computes sizes for one target.
+/// Computes replica counts for one scale target.
 pub(super) struct Estimator {
     current: i32,
-    /// The ratios of value to target that change nothing.
+    /// The range of ratios of metric value to target value that cause no scaling.
     tolerance: RangeInclusive<f64>,
 }
 
@@ -59,8 +59,9 @@ impl Estimator {
         }
     }
 
-    /// `pods` has the load and the request of each pod. Returns none if there is nothing to divide
-    /// by: no pod has a value, or those that have one request nothing.
+    /// Computes the replica count for a per-pod metric. `pods` holds the load and the resource
+    /// request of each pod. Returns `None` if the divisor is zero: no pod has a sample, or the pods
+    /// with samples request no resources.
     pub(super) fn by_pods(
         &self,
         pods: &[(PodLoad, i64)],
@@ -73,7 +74,8 @@ impl Estimator {
             }
         }
         let (measured, ratio) = (sums, sums.ratio(target)?);
-        // Assume what speaks against the change: idle pods on the way up, busy ones going down.
+        // Be conservative about pods without a sample: assume that they are idle when scaling up
+        // and busy when scaling down.
         for (load, request) in pods {
             match load {
                 PodLoad::Unknown | PodLoad::Startup if ratio > 1.0 => sums.add(0, *request),
@@ -99,8 +101,8 @@ impl Estimator {
         })
     }
 
-    /// For a value that more pods bring down, such as a latency. Returns none if it takes the
-    /// number of ready pods and that is unknown.
+    /// Computes the replica count for a metric that falls as pods are added, such as latency.
+    /// Returns `None` if the number of ready pods is needed but unknown.
     pub(super) fn by_value(&self, value: i64, target: i64, ready: Option<usize>) -> Option<i32> {
         let ratio = value as f64 / target as f64;
         match self.current {
@@ -110,7 +112,8 @@ impl Estimator {
         }
     }
 
-    /// For a total that the `existing` pods share, such as the length of a queue.
+    /// Computes the replica count for a total that is divided among the `existing` pods, such as a
+    /// queue length.
     pub(super) fn by_share(&self, total: i64, share: i64, existing: i32) -> i32 {
         let ratio = total as f64 / (share as f64 * f64::from(existing));
         if self.tolerance.contains(&ratio) {
@@ -160,7 +163,8 @@ impl LoadSums {
     }
 }
 
-/// The cast saturates, so an absurd metric asks for the most replicas and not for a negative count.
+/// Rounds up to a replica count. The cast saturates, so an absurdly large metric yields the maximum
+/// count instead of a negative one.
 fn round_up(replicas: f64) -> i32 {
     (replicas.ceil() as i32).max(0)
 }
@@ -174,7 +178,8 @@ mod tests {
         Estimator::new(&HorizontalPodAutoscalerSpec::default(), 0.1, current)
     }
 
-    /// Each pod requests 100 and should use half of it.
+    /// Returns the replica count for pods that each request 100 and have a utilization target of
+    /// 50%.
     fn size(loads: &[PodLoad]) -> Option<i32> {
         let pods: Vec<_> = loads.iter().map(|load| (*load, 100)).collect();
         Some(estimator(loads.len() as i32).by_pods(&pods, PodTarget::Utilization(50))?.replicas)

@@ -1,5 +1,6 @@
-//! One evaluation of an autoscaler: reads the scale, decides on a size, writes it, and explains
-//! each step in conditions and events. *Source* of their words: kube-controller-manager 1.37.
+//! One evaluation of an autoscaler: reads the scale, computes a replica count, writes it, and
+//! reports each step in conditions and events. *Source* of the messages: kube-controller-manager
+//! 1.37.
 
 use std::sync::Arc;
 
@@ -77,7 +78,7 @@ impl<'a> AutoscalerEvaluation<'a> {
         Ok((path, scale))
     }
 
-    /// The size that the target should have, and the reason for the event.
+    /// Returns the desired replica count and the reason to report in the event.
     async fn decide(&mut self, scale: &Scale) -> Result<(i32, String), String> {
         let (spec, current) = (&self.autoscaler.spec, replicas(scale));
         let min = spec.min_replicas.unwrap_or(1);
@@ -216,8 +217,9 @@ impl<'a> AutoscalerEvaluation<'a> {
         self.status.last_scale_time = Some(Time(self.controller.clock.now()));
     }
 
-    /// Each change of the target's status is a conflict, so those are retried; a change of its
-    /// size is not, because the decision was made for the old one.
+    /// Writes the new replica count. Every update of the target's status causes a conflict, so
+    /// conflicts are retried. The retries stop if the target's replica count has changed, because
+    /// the decision was based on the old count.
     async fn write_scale(
         &self,
         path: &str,
@@ -247,7 +249,8 @@ impl<'a> AutoscalerEvaluation<'a> {
         action(self.controller.histories.lock().entry(self.key.clone()).or_default())
     }
 
-    /// Reports why no size can be computed, and returns that message.
+    /// Reports in an event and a condition why no replica count can be computed, and returns the
+    /// message.
     fn deactivate(&mut self, reason: &str, message: String) -> String {
         self.warn(reason, &message);
         self.set(ACTIVE, false, reason, &message);

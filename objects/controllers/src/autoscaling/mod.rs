@@ -1,11 +1,14 @@
-//! The horizontal pod autoscaler: scales any kind that has a `scale` by its metrics.
+//! The horizontal pod autoscaler, which scales any resource with a `scale` subresource based on
+//! metrics.
 //!
-//! Metrics cannot be watched, so each autoscaler is evaluated once per period, and at once when its
-//! spec changes. A failure is reported in its status and waits for the next period.
+//! Metrics cannot be watched, so each autoscaler is evaluated once per period, and immediately when
+//! its spec changes. A failure is reported in the autoscaler's status and retried in the next
+//! period.
 //!
-//! Invariants: nothing is scaled down while one of the metrics is missing. A target that a user
-//! scaled to zero stays there. Recent recommendations are kept in memory only; after a restart the
-//! present size counts as one, so a restart delays a scale-down and never hastens it.
+//! Invariants: a target is never scaled down while one of its metrics is missing. A target that a
+//! user scaled to zero stays at zero. Recent recommendations are kept only in memory. After a
+//! restart the current replica count serves as a recommendation, so a restart can delay a
+//! scale-down but never speed it up.
 
 mod behavior;
 mod estimate;
@@ -43,10 +46,10 @@ use sources::MetricSources;
 
 pub use settings::AutoscalerSettings;
 
-/// How often a write is retried because another client changed the object first.
+/// The maximum number of times that a write is retried after a conflict.
 const CONFLICTS_MAX: usize = 5;
 
-/// Runs until shutdown.
+/// Runs the horizontal pod autoscaler until shutdown.
 pub async fn run(context: Context, settings: AutoscalerSettings) {
     let controller = Arc::new(Autoscalers::new(&context, settings));
     if !all_synced!(context, controller.autoscalers, controller.pods) {
@@ -73,7 +76,8 @@ struct Autoscalers {
     settings: AutoscalerSettings,
     autoscalers: Informer<HorizontalPodAutoscaler>,
     pods: Informer<Pod>,
-    /// Built for the first autoscaler: a cluster without any does not pay for it.
+    /// An index of pods by label. It is built on first use, so a cluster without autoscalers does
+    /// not pay for it.
     pods_by_label: OnceLock<PodsByLabel>,
     sources: MetricSources,
     statuses: OwnWrites,
@@ -121,7 +125,8 @@ impl Autoscalers {
         Ok(None)
     }
 
-    /// A conflict must not lose the status: only it records who scaled the target to zero.
+    /// Writes the autoscaler's status, retrying on conflicts. The status must not be lost, because
+    /// it is the only record of whether the autoscaler or a user scaled the target to zero.
     async fn write_status(
         &self,
         autoscaler: &HorizontalPodAutoscaler,
@@ -143,7 +148,8 @@ impl Autoscalers {
         }
     }
 
-    /// The pods of an autoscaler's target, or the key of another autoscaler that has some of them.
+    /// Returns the pods of an autoscaler's target. Fails with the key of another autoscaler if that
+    /// autoscaler selects any of the same pods.
     fn exclusive_pods(
         &self,
         key: &ObjectKey,

@@ -1,4 +1,5 @@
-//! The size that one metric proposes, for each of the five kinds of source.
+//! Computes the replica count that a single metric proposes, for each of the five types of metric
+//! source.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -27,14 +28,14 @@ const NO_RESOURCE_TARGET: &str = "invalid resource metric source: neither an ave
 
 pub(super) struct MetricProposal {
     pub(super) replicas: i32,
-    /// How conditions and events name the metric.
+    /// The name of the metric as it appears in conditions and events.
     pub(super) description: String,
     pub(super) status: MetricStatus,
 }
 
 pub(super) struct MetricFailure {
     pub(super) reason: String,
-    /// Names the metric in the event that sums up all failures.
+    /// The text that identifies the metric in the event that summarizes all failures.
     pub(super) context: String,
     pub(super) cause: String,
 }
@@ -47,12 +48,12 @@ pub(super) struct ScaleTarget<'a> {
     pub(super) namespace: &'a str,
     pub(super) selector: String,
     pub(super) pods: Vec<Arc<Pod>>,
-    /// `status.replicas` of its scale.
+    /// The `status.replicas` of the target's scale subresource.
     pub(super) existing: i32,
     pub(super) estimator: Estimator,
 }
 
-/// A size, and the value from which it follows.
+/// A proposed replica count and the metric value from which it was computed.
 type Measurement = Result<(i32, MetricValueStatus), String>;
 
 impl ScaleTarget<'_> {
@@ -140,7 +141,8 @@ impl ScaleTarget<'_> {
                 format!("unable to get metric {} on {object}: {why}", metric.name)
             })?;
         let (replicas, current) = self.measure_total(value, goal, is_shared)?;
-        // Compat: Kubernetes calls a shared metric of an object external.
+        // Compat: Kubernetes describes an object metric with an `AverageValue` target as an
+        // external metric.
         let description = if is_shared {
             external_description(&metric)
         } else {
@@ -232,7 +234,8 @@ fn goal(target: &MetricTarget, is_shared: bool, source: &str) -> Result<i64, Str
         .ok_or_else(|| format!("invalid {source} metric source: {NO_TARGET}"))
 }
 
-/// Compat: for some sources the summary names the metric a second time.
+/// Returns the suffix for a metric's failure message. Compat: for some sources, Kubernetes repeats
+/// the metric's name in the summary.
 fn failure_detail(metric: &MetricSpec) -> String {
     match (&metric.object, &metric.external) {
         (Some(it), _) if it.target.type_ == "AverageValue" => {

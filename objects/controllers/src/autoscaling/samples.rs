@@ -1,4 +1,5 @@
-//! Which samples of pods count, and what the pods request. *Units*: values are thousandths.
+//! Decides which pod metric samples are usable and reads the pods' resource requests. *Units*:
+//! values are thousandths.
 
 use std::time::Duration;
 
@@ -19,11 +20,13 @@ use super::estimate::PodLoad;
 #[derive(Debug, Clone, Copy)]
 pub(super) struct PodSample {
     pub(super) value: i64,
-    /// When the measurement began. Only for CPU, of which programs use more while they start.
+    /// The start of the measurement window. It is set only for CPU, because programs use more CPU
+    /// while they start.
     pub(super) cpu_since: Option<Timestamp>,
 }
 
-/// Returns none for a pod that no longer counts.
+/// Classifies a pod and its sample as a `PodLoad`. Returns `None` for a failed or terminating pod,
+/// which is ignored.
 pub(super) fn load(
     pod: &Pod,
     sample: Option<&PodSample>,
@@ -60,7 +63,8 @@ fn is_past_startup(
     })
 }
 
-/// What the pod, or one of its containers, requests of a resource. Sidecars count.
+/// Returns how much of a resource the pod, or one of its containers, requests. Sidecar containers
+/// are included.
 pub(super) fn request(pod: &Pod, resource: &str, container: Option<&str>) -> Result<i64, String> {
     let (name, Some(spec)) = (pod.name_any(), &pod.spec) else { return Ok(0) };
     if container.is_none() && spec.resources.as_ref().is_some_and(|it| it.requests.is_some()) {
@@ -91,7 +95,7 @@ pub(super) fn request(pod: &Pod, resource: &str, container: Option<&str>) -> Res
     })
 }
 
-/// Returns none for an invalid quantity.
+/// Converts a quantity to thousandths. Returns `None` if the quantity is invalid.
 pub(super) fn thousandths(quantity: &Quantity) -> Option<i64> {
     Amount::parse(&quantity.0).ok().map(saturate)
 }
@@ -100,7 +104,8 @@ pub(super) fn saturate(amount: Amount) -> i64 {
     amount.thousandths().clamp(i64::MIN.into(), i64::MAX.into()) as i64
 }
 
-/// The quantity in the form that the server stores, so that an unchanged status compares equal.
+/// Formats thousandths as a quantity in the canonical form that the server stores, so that an
+/// unchanged status compares equal.
 pub(super) fn quantity(thousandths: i64, is_bytes: bool) -> Quantity {
     let text = match is_bytes && thousandths % 1_024_000 == 0 {
         true => format!("{}Ki", thousandths / 1_024_000),

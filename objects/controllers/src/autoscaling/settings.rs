@@ -2,7 +2,8 @@
 
 use std::time::Duration;
 
-/// How the horizontal autoscaler works. The defaults are kube-controller-manager's.
+/// The settings of the horizontal pod autoscaler. The defaults are those of
+/// kube-controller-manager.
 #[derive(Debug, Clone, Copy, PartialEq)]
 pub struct AutoscalerSettings {
     /// How often each autoscaler is evaluated. Must not be zero.
@@ -11,12 +12,14 @@ pub struct AutoscalerSettings {
     pub workers: usize,
     /// How long a higher recommendation prevents a scale-down, unless `behavior` sets it.
     pub downscale_stabilization: Duration,
-    /// The part by which a metric may miss its target, unless `behavior` sets it.
+    /// The fraction by which a metric may deviate from its target without causing scaling, unless
+    /// `behavior` overrides it.
     pub tolerance: f64,
-    /// For this long after its start, a pod's CPU usage counts only if it was ready all through
-    /// the measurement.
+    /// The period after a pod starts during which its CPU usage counts only if the pod was ready
+    /// for the whole measurement.
     pub cpu_initialization_period: Duration,
-    /// An unready pod whose readiness last changed this soon after its start has never been ready.
+    /// The period after a pod starts in which readiness changes count as initial. An unready pod
+    /// whose readiness last changed in this period is treated as never having been ready.
     pub initial_readiness_delay: Duration,
 }
 

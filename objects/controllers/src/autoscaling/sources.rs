@@ -1,6 +1,6 @@
-//! The autoscaler's requests: the scale of any kind, and the three metrics APIs.
+//! The autoscaler's API requests: the scale subresource of any kind, and the three metrics APIs.
 //!
-//! Invariant: a value that is missing or invalid is never taken for zero. Errors are the texts for
+//! Invariant: a missing or invalid value is never treated as zero. Errors are strings that go into
 //! the autoscaler's status. *Units*: values are thousandths.
 
 use std::collections::HashMap;
@@ -24,16 +24,17 @@ use values::selector::LabelSelector;
 use super::samples::{PodSample, saturate};
 
 const CUSTOM_GROUP: &str = "custom.metrics.k8s.io";
-/// A discovery document is read again after this long: kinds and adapters come and go.
+/// How long a discovery document is cached. It expires because kinds and metrics adapters can be
+/// added and removed.
 const DISCOVERY_LIFETIME: Duration = Duration::from_secs(30);
 
 pub(super) struct MetricSources {
     client: Client,
-    /// Discovery documents by their paths.
+    /// Cached discovery documents, keyed by path.
     discovery: Mutex<HashMap<String, (Instant, Arc<Value>)>>,
 }
 
-/// The samples of one metric by the names of the pods.
+/// The samples of one metric, keyed by pod name.
 type PodSamples = Result<HashMap<String, PodSample>, String>;
 
 impl MetricSources {
@@ -64,7 +65,7 @@ impl MetricSources {
         ))
     }
 
-    /// What the selected pods, or one container of each, use of a resource.
+    /// Fetches the resource usage of the selected pods, or of one named container in each of them.
     pub(super) async fn resource(
         &self,
         namespace: &str,
@@ -107,7 +108,8 @@ impl MetricSources {
         let (_, plural) = self.find_kind(object).await.map_err(|why| unfetched("custom", &why))?;
         let name = || segment("resource name", &object.name).map_err(|error| error.to_string());
         let place = match (group_of(object), plural.as_str()) {
-            // Whatever name is given: an autoscaler may read only its own namespace.
+            // Ignore the given name, because an autoscaler may only read the metrics of its own
+            // namespace.
             ("", "namespaces") => "metrics".to_owned(),
             ("", _) => format!("{plural}/{}", name()?),
             (group, _) => format!("{plural}.{group}/{}", name()?),
@@ -123,7 +125,7 @@ impl MetricSources {
         total("custom", &items)
     }
 
-    /// The sum of all series that the metric's selector matches.
+    /// Fetches an external metric and returns the sum of all series that its selector matches.
     pub(super) async fn external(
         &self,
         namespace: &str,
@@ -137,7 +139,8 @@ impl MetricSources {
         )
     }
 
-    /// The items of a list of metrics: at least one. `subject` names the request in an error.
+    /// Fetches a list of metrics and returns its items. An empty list is an error. `subject` names
+    /// the request in error messages.
     async fn items(&self, api: &str, path: &str, subject: &str) -> Result<Vec<Value>, String> {
         let mut list: Value =
             self.get(path).await.map_err(|error| unfetched(api, &explain(&error, subject)))?;
@@ -155,8 +158,9 @@ impl MetricSources {
         roots.into_iter().next().ok_or_else(missing)
     }
 
-    /// The path of a version that serves the kind, and the kind's plural. The version in the
-    /// reference is ignored: it may have been removed since the autoscaler was written.
+    /// Returns the path of an API version that serves the kind, and the kind's plural name. The
+    /// version in the reference is ignored, because it may have been removed since the autoscaler
+    /// was written.
     async fn find_kind(
         &self,
         object: &CrossVersionObjectReference,
@@ -174,7 +178,7 @@ impl MetricSources {
         Err(format!("no matches for kind {kind:?} in group {group:?}"))
     }
 
-    /// The paths of a group's versions, the preferred one first.
+    /// Returns the paths of an API group's versions, with the preferred version first.
     async fn version_roots(&self, group: &str) -> Result<Vec<String>, String> {
         if group.is_empty() {
             return Ok(vec!["/api/v1".to_owned()]);
@@ -185,7 +189,7 @@ impl MetricSources {
         Ok(versions.map(|version| format!("/apis/{version}")).collect())
     }
 
-    /// A discovery document; null if the server has none at this path.
+    /// Returns the discovery document at this path, or JSON null if the server has none.
     async fn discover(&self, path: &str) -> Result<Arc<Value>, String> {
         let cached = self.discovery.lock().get(path).cloned();
         if let Some((_, document)) = cached.filter(|(at, _)| at.elapsed() < DISCOVERY_LIFETIME) {
@@ -221,7 +225,7 @@ fn total(api: &str, items: &[Value]) -> Result<i64, String> {
         .ok_or_else(|| unfetched(api, "a value is not a quantity"))
 }
 
-/// Returns none if there are no quantities, or one of them is invalid.
+/// Adds up quantities. Returns `None` if there are none or if any is invalid.
 fn sum<'a>(quantities: impl Iterator<Item = &'a Value>) -> Option<i64> {
     quantities.map(amount).reduce(|sum, one| Some(sum?.saturating_add(one?)))?
 }
@@ -238,7 +242,8 @@ fn group_of(object: &CrossVersionObjectReference) -> &str {
     object.api_version.as_ref().and_then(|it| it.split_once('/')).map_or("", |(group, _)| group)
 }
 
-/// The end of a metric's path: its name, and its selector as this query parameter.
+/// Returns the last part of a metric's URL: the metric's name, followed by its selector in the
+/// query parameter `parameter`.
 fn series(metric: &MetricIdentifier, parameter: &str) -> Result<String, String> {
     let selector = json!(metric.selector.clone().unwrap_or_default());
     let selector = LabelSelector::from_object(&selector).map_err(|error| error.0)?;
@@ -253,8 +258,9 @@ fn unfetched(api: &str, why: &str) -> String {
     format!("unable to fetch metrics from {api} metrics API: {why}")
 }
 
-/// Compat: the words that people search for when an adapter is missing or down. The server answers
-/// with plain text then, and not with a Status.
+/// Formats the error of a metrics request. Compat: when an adapter is missing or down, the server
+/// responds with plain text instead of a Status. Kubernetes' messages are used in that case,
+/// because users search for them.
 fn explain(error: &kube::Error, subject: &str) -> String {
     let words = match (status_of(error), reason_of(error)) {
         (_, "NotFound" | "ServiceUnavailable") => return message_of(error),

@@ -1,4 +1,5 @@
-//! Whole evaluations against a pretended API server that has all three metrics APIs.
+//! Tests complete autoscaler evaluations against a fake API server that serves all three metrics
+//! APIs.
 
 use std::convert::Infallible;
 
@@ -9,7 +10,8 @@ use tokio_util::sync::CancellationToken;
 
 use super::*;
 
-/// The Deployment `web` has two ready pods. Each uses 300m of the 200m of CPU that it requests.
+/// Returns the fake server's response for a URI. The Deployment `web` has two ready pods, each of
+/// which requests 200m of CPU and uses 300m.
 fn answer(uri: &str, replicas: i32) -> Option<Value> {
     let of_pods = |item: &dyn Fn(&str) -> Value| json!({"items": [item("a"), item("b")]});
     let usage = |name: &str, cpu: &str| json!({"name": name, "usage": {"cpu": cpu}});
@@ -58,7 +60,7 @@ fn pod_events() -> String {
     format!("{}\n{}\n{end}\n", added("a"), added("b"))
 }
 
-/// Returns the size that was written, if any, and the new status.
+/// Runs one evaluation. Returns the replica count that was written, if any, and the new status.
 async fn evaluate(replicas: i32, metrics: Value, status: &Value) -> (Option<i64>, Value) {
     let written = Arc::new(Mutex::new(None));
     let sink = written.clone();

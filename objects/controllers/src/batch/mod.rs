@@ -1,4 +1,4 @@
-//! The controllers of work that ends.
+//! The controllers for batch workloads: Jobs, CronJobs and the cleanup of finished Jobs.
 
 pub mod cronjob;
 pub mod job;

@@ -1,7 +1,7 @@
-//! Deletes a finished Job, with its pods, when its `ttlSecondsAfterFinished` have passed.
+//! Deletes a finished Job and its pods once `ttlSecondsAfterFinished` has passed.
 //!
-//! Invariant: the deletion names the version of the Job that was read, so a TTL that was raised in
-//! the meantime is honoured.
+//! Invariant: the deletion has a precondition on the resource version that was read, so a TTL that
+//! was raised in the meantime is honoured.
 
 use std::sync::Arc;
 
@@ -21,7 +21,7 @@ use kube::{Client, ResourceExt};
 
 use super::job::end_of;
 
-/// Runs until shutdown.
+/// Runs the TTL-after-finished controller until shutdown.
 pub async fn run(context: Context) {
     let controller = Arc::new(JobExpiry {
         clock: context.clock,

@@ -1,4 +1,4 @@
-//! The controllers that count and collect objects of every kind.
+//! The garbage collector and the namespace, pod garbage collection and resource quota controllers.
 
 pub mod garbage;
 pub mod namespace;

@@ -1,8 +1,9 @@
-//! Deletes the pods that no kubelet will: their node is gone or out of service, they never had one,
-//! their deletion was interrupted, or there are too many finished ones.
+//! The pod garbage collector, which deletes pods that no kubelet will delete: their node is gone or
+//! out of service, they were never scheduled, their deletion was interrupted, or there are too many
+//! finished pods.
 //!
-//! Invariant: a node counts as gone only after it was missing for a while and the server itself
-//! said so: a node that registers anew keeps its pods.
+//! Invariant: a node counts as gone only after it has been missing for a while and the server
+//! confirms that, so a node that registers again keeps its pods.
 
 mod garbage;
 
@@ -29,17 +30,18 @@ use kube::api::{DeleteParams, Patch, PatchParams, Preconditions};
 use kube::{Client, ResourceExt};
 use serde_json::json;
 
-/// For so long a node is waited for. Compat: as in kube-controller-manager.
+/// How long a missing node may take to reappear before its pods are deleted. Compat: the same as in
+/// kube-controller-manager.
 const QUARANTINE: Duration = Duration::from_secs(40);
-/// So long after a pod became garbage a sweep begins: most pods that wait for a finalizer
-/// are gone by then, and many that finish together cost one look.
+/// The delay between a pod becoming garbage and the sweep. Most pods that wait for a finalizer are
+/// gone by then, and pods that finish together are handled in one sweep.
 const SWEEP_AFTER: Duration = Duration::from_secs(10);
 /// How many pods are deleted at the same time.
 const DELETIONS: usize = 16;
 const LEAVING: &str = "being deleted";
 const FINISHED: &str = "finished";
 
-/// Runs until shutdown.
+/// Runs the pod garbage collector until shutdown.
 pub async fn run(context: Context, finished_max: usize) {
     let controller = Arc::new(PodCollector {
         clock: context.clock,
@@ -75,12 +77,12 @@ pub async fn run(context: Context, finished_max: usize) {
     .await;
 }
 
-/// What the collector has to do.
+/// A work item of the pod garbage collector.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash)]
 enum CollectorDuty {
-    /// Look whether this node is gone, and delete its pods.
+    /// Check whether this node is gone, and if so delete its pods.
     LostNode(String),
-    /// Look at the pods that are finished or being deleted.
+    /// Check the pods that are finished or being deleted.
     Sweep,
 }
 
@@ -100,7 +102,7 @@ struct PodCollector {
     finished_max: usize,
     nodes: Informer<Node>,
     pods: Informer<Pod>,
-    /// The pods that can be garbage, under [`LEAVING`] or [`FINISHED`].
+    /// The pods that may be garbage, indexed under [`LEAVING`] or [`FINISHED`].
     ending: Lookup<Pod>,
     queue: Queue<CollectorDuty>,
     /// Whether a sweep is on the queue.
@@ -157,7 +159,7 @@ impl PodCollector {
     }
 
     async fn sweep(&self) -> ReconcileResult {
-        // Order: what changes from here on asks for the next one.
+        // Order: clear the flag first, so that any later change schedules another sweep.
         self.sweep_is_due.store(false, Ordering::SeqCst);
         let pods = self.ending.all();
         let mut victims = garbage::surplus(&pods, self.finished_max);
@@ -183,13 +185,15 @@ impl PodCollector {
         results.into_iter().find_map(Result::err).map_or(Ok(None), Err)
     }
 
-    /// Ends a pod. `why` goes into a condition that explains the deletion.
+    /// Force-deletes a pod. `why` is the message of a `DisruptionTarget` condition that explains
+    /// the deletion.
     async fn delete(&self, pod: &Pod, why: Option<&str>) -> Result<(), Error> {
         let namespace = pod.namespace().unwrap_or_default();
         let api = Api::<Pod>::namespaced(self.client.clone(), &namespace);
         let name = pod.name_any();
         if !pods::is_finished(pod) {
-            // Its owner is to learn that it failed, and did not just vanish.
+            // Mark the pod as failed first, so that its owner sees a failure instead of a pod that
+            // vanished.
             let generation = pod.metadata.generation;
             let mut status = json!({"phase": "Failed", "observedGeneration": generation});
             if let Some(why) = why {

@@ -1,4 +1,5 @@
-//! What an administrator does so that machines can join: rights, the published CA, tokens.
+//! The administrator's part of joining nodes: creating RBAC rules, publishing the CA, and issuing
+//! tokens.
 
 use std::net::{IpAddr, Ipv4Addr};
 use std::path::Path;
@@ -24,7 +25,7 @@ use crate::network::ip_range::IpRange;
 
 const SIGNED_WITHIN: Duration = Duration::from_secs(20);
 const ASK_AGAIN: Duration = Duration::from_millis(100);
-/// The keys of `rights.json`. Order: a role before its binding.
+/// The keys of `rights.json`. Order: each role comes before its binding.
 const RIGHTS: [&str; 4] = [
     "clusterroles",
     "clusterrolebindings",
@@ -32,16 +33,16 @@ const RIGHTS: [&str; 4] = [
     "namespaces/kube-public/rolebindings",
 ];
 
-/// A cluster, with an administrator's rights.
+/// A connection to a cluster with administrator permissions.
 pub struct ClusterAdmin {
-    /// The client.
+    /// The API client, authenticated as the administrator.
     pub api: ClusterApi,
-    /// The kubeconfig's current cluster.
+    /// The address and CA of the kubeconfig's current cluster.
     pub endpoint: ClusterEndpoint,
 }
 
 impl ClusterAdmin {
-    /// Reads a kubeconfig. Nothing is connected yet.
+    /// Reads a kubeconfig file. No connection is opened yet.
     pub async fn open(path: &Path) -> Result<Self, JoinError> {
         let kubeconfig = Kubeconfig::read_from(path).map_err(ConnectError::from)?;
         let endpoint = current_endpoint(&kubeconfig).ok_or_else(|| {
@@ -51,7 +52,7 @@ impl ClusterAdmin {
         Ok(Self { api: ClusterApi(connect_directly(kubeconfig).await?), endpoint })
     }
 
-    /// Creates the rights of nodes and `cluster-info`, where they are missing.
+    /// Creates the RBAC objects for nodes and the `cluster-info` ConfigMap, if they are missing.
     pub async fn prepare(&self) -> Result<(), JoinError> {
         let rights: Value = include_str!("rights.json").parse().expect("the file is JSON");
         for collection in RIGHTS {
@@ -77,14 +78,14 @@ impl ClusterAdmin {
         if rules.len() == count { Ok(()) } else { self.api.replace(path, &role).await }
     }
 
-    /// Publishes the range of all pod addresses. Nodes route nothing outside it.
+    /// Publishes the cluster's pod address range. Nodes add no routes outside this range.
     pub async fn publish_pod_range(&self, range: IpRange) -> Result<(), JoinError> {
         let object = json!({"metadata": {"name": POD_RANGE}, "data": {"range": range.to_string()}});
         self.api.create(PUBLIC_CONFIG_MAPS, &object).await?;
         self.api.replace(&format!("{PUBLIC_CONFIG_MAPS}/{POD_RANGE}"), &object).await
     }
 
-    /// Creates a token for a machine that has the CA already.
+    /// Creates a bootstrap token for a machine that already has the cluster's CA.
     pub async fn create_token(&self, life: Duration) -> Result<JoinToken, JoinError> {
         let token = JoinToken::random();
         let end = Clock::SYSTEM.now().checked_add(life).unwrap_or(Timestamp::MAX);
@@ -102,7 +103,8 @@ impl ClusterAdmin {
         Ok(token)
     }
 
-    /// Creates a token that names the CA, and waits until a new machine can use it.
+    /// Creates a bootstrap token that includes the CA's digest, and waits until a new machine can
+    /// use it.
     pub async fn invite(&self, life: Duration) -> Result<JoinToken, JoinError> {
         if let Err(JoinError::Refusal(404, _)) = self.api.get(CLUSTER_INFO).await {
             return Err(takes_no_nodes());
@@ -120,8 +122,8 @@ impl ClusterAdmin {
         Err(JoinError::Input(text.to_owned()))
     }
 
-    /// Approves the certificates of kubelets in the background, until shutdown. The node of this
-    /// name and address runs on this machine, and joins with `own_token`.
+    /// Starts background tasks that approve kubelet certificates until shutdown. The given name and
+    /// address identify the node on this machine, which joins with `own_token`.
     pub async fn start_approvers(
         &self,
         (own_node, own_address): (&str, Ipv4Addr),

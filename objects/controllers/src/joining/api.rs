@@ -1,4 +1,4 @@
-//! Single calls to the API server, in JSON. They never pass a proxy.
+//! A minimal JSON client for the API requests of a joining node. It never uses a proxy.
 
 use std::error::Error;
 use std::time::Duration;
@@ -17,20 +17,21 @@ use serde_json::{Value, json};
 use super::node_watch::{COMPONENT, NodeSummary};
 use crate::network::ip_range::IpRange;
 
-/// More than any object has. During discovery, the server is not verified yet.
+/// The maximum size of a response, which exceeds that of any object. A limit is needed because the
+/// server is not verified yet during discovery.
 const ANSWER_BYTES_MAX: usize = 4 << 20;
 const ANSWER_WITHIN: Duration = Duration::from_secs(20);
 pub(super) const PUBLIC_CONFIG_MAPS: &str = "/api/v1/namespaces/kube-public/configmaps";
 /// The ConfigMap in which the first node publishes the cluster's pod range.
 pub(super) const POD_RANGE: &str = "engram-pod-range";
 
-/// Why a step of joining failed.
+/// An error in one step of joining a cluster.
 #[derive(Debug, thiserror::Error)]
 pub enum JoinError {
-    /// No answer came; a retry may help.
+    /// The server did not respond. A retry may help.
     #[error("cannot reach the API server: {0}")]
     Unreachable(String),
-    /// The status and the message of the server's refusal.
+    /// The server rejected the request with this status code and message.
     #[error("the API server answers {0}: {1}")]
     Refusal(u16, String),
     /// A token, an address or a kubeconfig is wrong.
@@ -44,17 +45,17 @@ impl From<ConnectError> for JoinError {
     }
 }
 
-/// Where an API server is, and what signed its certificate.
+/// The address of an API server and the CA that signed its certificate.
 #[derive(Debug, Clone)]
 pub struct ClusterEndpoint {
-    /// As `https://192.0.2.1:6443`.
+    /// The server's URL, such as `https://192.0.2.1:6443`.
     pub server: String,
-    /// PEM in base64, as a kubeconfig holds it.
+    /// The CA certificate as base64-encoded PEM, as in a kubeconfig.
     pub ca_data: String,
 }
 
 impl ClusterEndpoint {
-    /// The text of a kubeconfig with this user entry.
+    /// Returns the text of a kubeconfig for this cluster with the given user entry.
     pub fn kubeconfig(&self, user: &Value) -> String {
         kubeconfig(
             &json!({"server": self.server, "certificate-authority-data": self.ca_data}),
@@ -62,13 +63,13 @@ impl ClusterEndpoint {
         )
     }
 
-    /// The first cluster in the text of a kubeconfig.
+    /// Parses the text of a kubeconfig and returns its first cluster.
     pub fn from_kubeconfig(text: &str) -> Option<Self> {
         let cluster = Kubeconfig::from_yaml(text).ok()?.clusters.into_iter().next()?.cluster?;
         Some(Self { server: cluster.server?, ca_data: cluster.certificate_authority_data? })
     }
 
-    /// The CA as PEM; none if `ca_data` is not base64.
+    /// Returns the CA certificate as PEM, or `None` if `ca_data` is not valid base64.
     pub fn ca_pem(&self) -> Option<Vec<u8>> {
         serde_json::from_value::<k8s_openapi::ByteString>(json!(self.ca_data)).ok().map(|it| it.0)
     }
@@ -84,18 +85,18 @@ pub(super) fn kubeconfig(cluster: &Value, user: &Value) -> String {
     document.to_string()
 }
 
-/// A client with the calls of a node. Cheap to clone.
+/// A client for the API requests that a node makes. It is cheap to clone.
 #[derive(Clone)]
 pub struct ClusterApi(pub Client);
 
 impl ClusterApi {
-    /// From the text of a kubeconfig. Nothing is connected yet.
+    /// Builds a client from the text of a kubeconfig. No connection is opened yet.
     pub async fn new(kubeconfig: &str) -> Result<Self, JoinError> {
         let kubeconfig = Kubeconfig::from_yaml(kubeconfig).map_err(ConnectError::from)?;
         Ok(Self(connect_directly(kubeconfig).await?))
     }
 
-    /// The node of this name, if there is one.
+    /// Fetches the node with this name, if it exists.
     pub async fn node(&self, name: &str) -> Result<Option<NodeSummary>, JoinError> {
         match self.get(&format!("/api/v1/nodes/{name}")).await {
             Err(JoinError::Refusal(404, _)) => Ok(None),
@@ -106,7 +107,7 @@ impl ClusterApi {
         }
     }
 
-    /// The first IPv4 range of Service addresses.
+    /// Fetches the cluster's first IPv4 range of Service addresses.
     pub async fn service_range(&self) -> Result<IpRange, JoinError> {
         let object = self.get("/apis/networking.k8s.io/v1/servicecidrs/kubernetes").await?;
         let texts = object["spec"]["cidrs"].as_array().into_iter().flatten();
@@ -118,7 +119,8 @@ impl ClusterApi {
     /// Returns the range of all pod addresses, if the cluster publishes it.
     pub async fn pod_range(&self) -> Result<Option<IpRange>, JoinError> {
         let object = match self.get(&format!("{PUBLIC_CONFIG_MAPS}/{POD_RANGE}")).await {
-            // 403: the first node runs an earlier release, which grants no such permission.
+            // Status 403 means that the first node runs an earlier release, which does not grant
+            // this permission.
             Err(JoinError::Refusal(403 | 404, _)) => return Ok(None),
             object => object?,
         };
@@ -126,14 +128,15 @@ impl ClusterApi {
         range.map(Some).map_err(|why| JoinError::Input(format!("kube-public/{POD_RANGE}: {why}")))
     }
 
-    /// A sentence about this machine's clock, if it differs from the server's by more than that.
+    /// Returns an error message if this machine's clock differs from the API server's by more than
+    /// `seconds_max`.
     pub async fn clock_fault(&self, seconds_max: i64) -> Result<Option<String>, JoinError> {
         let before = Clock::SYSTEM.now().as_second();
         let (head, _) = self.send(Method::GET, "/version", &Value::Null).await?;
         let date = head.headers.get(header::DATE);
         let date = date.and_then(|it| DateTimeParser::new().parse_timestamp(it.as_bytes()).ok());
         let Some(server) = date.map(Timestamp::as_second) else { return Ok(None) };
-        // The time that the answer took is not a difference of the clocks.
+        // Do not count the request's round-trip time as clock skew.
         let (seconds, side) =
             (before - server, "ahead of").max((server - Clock::SYSTEM.now().as_second(), "behind"));
         Ok((seconds > seconds_max).then(|| {
@@ -144,7 +147,7 @@ impl ClusterApi {
         }))
     }
 
-    /// Records a warning about a node, and waits until it is stored.
+    /// Records a warning event for a node and waits until it is stored.
     pub async fn warn(&self, node: &str, reason: &str, message: &str) -> Result<(), JoinError> {
         let now = format!("{:.0}", Clock::SYSTEM.now());
         let event = json!({
@@ -156,7 +159,8 @@ impl ClusterApi {
         self.create("/api/v1/namespaces/default/events", &event).await
     }
 
-    /// Creates an object in the collection at this path. One of the same name is left as it is.
+    /// Creates an object in the collection at this path. An existing object with the same name is
+    /// left unchanged.
     pub async fn create(&self, path: &str, object: &Value) -> Result<(), JoinError> {
         match self.call(Method::POST, path, object).await {
             Ok(_) | Err(JoinError::Refusal(409, _)) => Ok(()),

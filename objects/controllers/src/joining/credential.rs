@@ -4,14 +4,15 @@ use credentials::pem::{self, PemError};
 
 /// A certificate chain and its private key, each as the text of a PEM file.
 pub struct CredentialFiles {
-    /// The certificates, the node's own first.
+    /// The certificate chain, starting with the node's own certificate.
     pub certificate: String,
     /// The private key.
     pub key: String,
 }
 
 impl CredentialFiles {
-    /// Splits a PEM file. *Errors*: it is damaged, or has no key.
+    /// Splits a PEM file into its certificate chain and private key. *Errors*: the file is
+    /// malformed or has no key.
     pub fn split(combined: &[u8]) -> Result<Self, PemError> {
         let chain = pem::certificates(combined)?;
         Ok(Self {

@@ -1,7 +1,7 @@
-//! How a new machine learns the cluster's CA: the public ConfigMap `cluster-info` holds it, signed
-//! with each valid token.
+//! Discovers the cluster's CA for a new machine. The CA is in the public ConfigMap `cluster-info`,
+//! which is signed with each valid token.
 //!
-//! Invariant: the token is not sent to a server that is not verified.
+//! Invariant: the token is never sent to an unverified server.
 
 use credentials::digest::{detached_signature, sha256_hex};
 use serde_json::{Value, json};
@@ -10,10 +10,12 @@ use super::api::{ClusterApi, ClusterEndpoint, JoinError, kubeconfig};
 use super::token::JoinToken;
 
 pub(super) const CLUSTER_INFO: &str = "/api/v1/namespaces/kube-public/configmaps/cluster-info";
-/// Compat: a new certificate is valid from five minutes before it was signed.
+/// The maximum tolerated clock skew. Compat: a new certificate is valid from five minutes before it
+/// was signed.
 const CLOCK_DIFFERENCE_SECONDS_MAX: i64 = 300;
 
-/// The cluster at this address, if it knows the token and has about the same time.
+/// Discovers the cluster at this address. Fails unless the cluster knows the token and its clock
+/// roughly agrees with this machine's.
 pub async fn discover(server: &str, token: &JoinToken) -> Result<ClusterEndpoint, JoinError> {
     let unverified = json!({"server": server, "insecure-skip-tls-verify": true});
     let api = ClusterApi::new(&kubeconfig(&unverified, &json!({}))).await?;

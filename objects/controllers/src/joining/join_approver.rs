@@ -23,14 +23,14 @@ use super::node_watch::{COMPONENT, node_reference};
 use crate::access::certificates::approving::approve;
 use crate::access::certificates::{KUBELET_CLIENT, kubelet};
 
-/// The group of all join tokens.
+/// The user group of all join tokens.
 pub(super) const TOKEN_GROUP: &str = "system:bootstrappers:engram";
 const RETRY_AFTER: Duration = Duration::from_secs(5);
 
 /// The node that runs the approver.
 pub(super) struct OwnNode {
     pub(super) name: String,
-    /// The user of the token that was created for this node alone.
+    /// The username of the token that was created only for this node.
     pub(super) token_user: String,
 }
 
@@ -79,11 +79,12 @@ fn node_name(object: &CertificateSigningRequest) -> Option<String> {
     let request = CertificateRequest::from_pem(&object.spec.request.0).ok()?;
     kubelet::check_client(&request, object.spec.usages.as_deref().unwrap_or_default()).ok()?;
     let name = request.common_name.strip_prefix("system:node:")?;
-    // The name becomes part of a URL.
+    // Validate the name, because it becomes part of a URL.
     values::formats::dns_subdomain(name).is_empty().then(|| name.to_owned())
 }
 
-/// Asks the API server, because a cache may not have a Node that has just registered.
+/// Returns whether the Node exists. Queries the API server, because a cache may lack a Node that
+/// has just registered.
 async fn node_exists(context: &Context, name: &str) -> Result<bool, Error> {
     match ClusterApi(context.client.clone()).get(&format!("/api/v1/nodes/{name}")).await {
         Ok(_) => Ok(true),

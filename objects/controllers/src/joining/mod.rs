@@ -1,7 +1,8 @@
-//! The API side of a machine that runs containers: tokens, trust, certificates, the other nodes.
+//! The API side of joining a machine to the cluster as a node: tokens, CA discovery, certificates,
+//! and information about the other nodes.
 //!
-//! Compat: the protocol is kubeadm's, so any control plane will do.
-//! Must not know: the programs and the network of the machine.
+//! Compat: the protocol is kubeadm's, so it works with any control plane. Must not know: the
+//! machine's programs and network.
 
 mod admin;
 mod api;

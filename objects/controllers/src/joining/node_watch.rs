@@ -1,4 +1,4 @@
-//! The nodes of the cluster, as one of them needs to know them.
+//! Watches the cluster's nodes and summarizes the fields that a node needs to know about its peers.
 
 use std::net::Ipv4Addr;
 use std::sync::Arc;
@@ -13,23 +13,24 @@ use tokio_util::sync::CancellationToken;
 use super::api::ClusterApi;
 use crate::network::ip_range::IpRange;
 
-/// The source of events.
+/// The component name that is the source of recorded events.
 pub(super) const COMPONENT: &str = "engram-node";
 
-/// The parts of a Node that its network and its start depend on.
+/// The fields of a Node that are needed to set up node networking and to start a node.
 #[derive(Debug, Clone, Default)]
 pub struct NodeSummary {
-    /// Its name.
+    /// The node's name.
     pub name: String,
-    /// When it was created, in Unix seconds.
+    /// The node's creation time, in Unix seconds.
     pub created_at: i64,
-    /// Its internal address.
+    /// The node's internal IPv4 address.
     pub address: Option<Ipv4Addr>,
-    /// The IPv4 addresses of its pods.
+    /// The IPv4 address range of the node's pods.
     pub pod_range: Option<IpRange>,
-    /// When its kubelet last reported that it is ready, in Unix seconds; none if it is not ready.
+    /// The time at which the kubelet last reported the node as ready, in Unix seconds. `None` if
+    /// the node is not ready.
     pub ready_at: Option<i64>,
-    /// The message of its condition `Ready`.
+    /// The message of the node's `Ready` condition.
     pub message: String,
 }
 
@@ -56,14 +57,14 @@ impl NodeSummary {
     }
 }
 
-/// A live copy of all nodes. The watch ends when this is dropped.
+/// A continuously updated cache of all nodes. The watch stops when this value is dropped.
 pub struct NodeWatch {
     context: Context,
     changes: Arc<Notify>,
 }
 
 impl NodeWatch {
-    /// Starts to watch.
+    /// Starts watching the nodes.
     pub fn start(api: &ClusterApi) -> Self {
         let context =
             Context::new(api.0.clone(), ContextOptions::default(), CancellationToken::new());
@@ -73,7 +74,8 @@ impl NodeWatch {
         Self { context, changes }
     }
 
-    /// All nodes, in no order; empty until the whole list has arrived.
+    /// Returns all nodes in no particular order. The result is empty until the initial list has
+    /// arrived.
     pub fn nodes(&self) -> Vec<NodeSummary> {
         match self.context.informer::<Node>().is_synced() {
             true => NodeSummary::all(&self.context),
@@ -81,17 +83,18 @@ impl NodeWatch {
         }
     }
 
-    /// Waits for a change since the last call.
+    /// Waits until a node has changed since the previous call.
     pub async fn changed(&self) {
         self.changes.notified().await;
     }
 
-    /// Cancelled when the watch ends.
+    /// Returns a token that is cancelled when the watch stops.
     pub fn shutdown(&self) -> CancellationToken {
         self.context.shutdown.child_token()
     }
 
-    /// Records a warning about a node, in the background. Repeated ones are counted.
+    /// Records a warning event for a node in the background. Repeated warnings increase the event's
+    /// count.
     pub fn warn(&self, node: &str, reason: &str, message: String) {
         let recorder = self.context.recorder(COMPONENT);
         recorder.record(node_reference(node), Severity::Warning, reason, message);
@@ -104,7 +107,8 @@ impl Drop for NodeWatch {
     }
 }
 
-/// Compat: the name stands for the uid, as in a kubelet's events; `kubectl describe` looks for it.
+/// Builds the object reference for a node's events. Compat: as in the kubelet's events, the node's
+/// name is used as the UID, which `kubectl describe` expects.
 pub(super) fn node_reference(name: &str) -> ObjectReference {
     let (kind, name) = (Some("Node".to_owned()), Some(name.to_owned()));
     ObjectReference { kind, uid: name.clone(), name, ..ObjectReference::default() }

@@ -1,8 +1,9 @@
-//! Approves the certificates that kubelets show to the API server. Kubernetes leaves that to
-//! people.
+//! Approves the serving certificates that kubelets present to the API server. Kubernetes leaves
+//! this approval to administrators.
 //!
-//! Invariant: a node gets its own name and address, and never those of another node or of the API
-//! server, whose certificate the same CA signs. Any other request stays pending, with an event.
+//! Invariant: a node gets a certificate only for its own name and address, never for those of
+//! another node or of the API server, whose certificate the same CA signs. Any other request stays
+//! pending, and an event is recorded.
 
 use std::net::{IpAddr, Ipv4Addr};
 use std::sync::Arc;
@@ -25,15 +26,17 @@ use crate::access::certificates::KUBELET_SERVING;
 use crate::access::certificates::approving::approve;
 use crate::network::ip_range::IpRange;
 
-/// A kubelet may ask a moment before its Node is seen.
+/// The retry delay for a certificate request that arrives before its Node is in the cache.
 const AWAIT_NODE: Duration = Duration::from_millis(250);
 const LOOK_AGAIN: Duration = Duration::from_secs(10);
 
 /// The names and addresses by which clients reach the API server.
 pub(super) struct ServerNames {
-    /// The administrator's node, which may share them. No join token gets its name.
+    /// The administrator's node, which may share the API server's names and addresses. No join
+    /// token can claim this node's name.
     pub(super) own_node: String,
-    /// The only address for which that node is trusted, whatever its Node reports.
+    /// The only address for which the administrator's node is trusted, regardless of what its Node
+    /// object reports.
     pub(super) own_address: Ipv4Addr,
     pub(super) host: String,
     pub(super) ranges: Vec<IpRange>,

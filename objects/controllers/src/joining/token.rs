@@ -1,4 +1,4 @@
-//! The token with which a machine joins.
+//! The bootstrap token with which a machine joins the cluster.
 
 use std::fmt;
 use std::str::FromStr;
@@ -7,12 +7,13 @@ use rand::Rng as _;
 
 const ALPHABET: &[u8] = b"abcdefghijklmnopqrstuvwxyz0123456789";
 
-/// A bootstrap token, `ID.SECRET`, which `.DIGEST` may follow.
+/// A bootstrap token of the form `ID.SECRET`, optionally followed by `.DIGEST`.
 #[derive(Clone)]
 pub struct JoinToken {
     pub(super) id: String,
     pub(super) secret: String,
-    /// Of the cluster's CA. Without it, another holder of the token could pose as the cluster.
+    /// The digest of the cluster's CA. Without it, another holder of the token could impersonate
+    /// the cluster.
     pub(super) ca_digest: Option<String>,
 }
 
@@ -23,7 +24,8 @@ impl JoinToken {
         Self { id: word(6), secret: word(16), ca_digest: None }
     }
 
-    /// The part that the API server checks.
+    /// Returns the bearer token that the API server checks, which is `ID.SECRET` without the
+    /// digest.
     pub fn bearer(&self) -> String {
         format!("{}.{}", self.id, self.secret)
     }

@@ -1,4 +1,4 @@
-//! What a migration writes to the CustomResourceDefinition of its resource.
+//! Updates the status of the CustomResourceDefinition whose resource is being migrated.
 
 use controller_runtime::api::Api;
 use controller_runtime::clock::Clock;
@@ -10,10 +10,11 @@ use serde_json::{Value, json};
 use sha2::{Digest as _, Sha256};
 
 const CONDITION: &str = "StorageMigrating";
-/// Compat: the field manager of Kubernetes' controller, so that each can go on after the other.
+/// Compat: the field manager name of Kubernetes' controller, so that either controller can continue
+/// the other's migration.
 const MANAGER: &str = "migration-runner-controller";
 
-/// A definition as it was read. A write fails if it has changed since.
+/// A CustomResourceDefinition as it was read. A write fails if the definition has changed since.
 pub(super) struct MigratedDefinition {
     api: Api<DynamicObject>,
     object: DynamicObject,
@@ -21,7 +22,7 @@ pub(super) struct MigratedDefinition {
 }
 
 impl MigratedDefinition {
-    /// Returns none for a built-in resource.
+    /// Fetches the CustomResourceDefinition of a resource. Returns `None` for a built-in resource.
     pub(super) async fn get(
         client: &Client,
         name: &str,
@@ -38,8 +39,9 @@ impl MigratedDefinition {
         stored.and_then(|version| version["name"].as_str()).unwrap_or_default()
     }
 
-    /// Whether discovery's `storageVersionHash` is that of the storage version. An API server that
-    /// has not seen the definition change would leave the objects in the old version.
+    /// Returns whether discovery's `storageVersionHash` matches the definition's storage version.
+    /// An API server that has not seen the definition change would keep storing objects in the old
+    /// version.
     pub(super) fn is_stored_as(&self, hash: Option<&str>) -> bool {
         let spec = &self.object.data["spec"];
         let [group, kind] =
@@ -48,13 +50,14 @@ impl MigratedDefinition {
         hash.is_none_or(|hash| json!(ByteString(digest[..8].to_vec())) == hash)
     }
 
-    /// Notes that a migration runs, and for which generation.
+    /// Records in the definition's status that a migration is running, and for which generation.
     pub(super) async fn begin(&self, migration: &str) -> kube::Result<()> {
         let message = format!("Migration {migration} is running");
         self.apply(self.status("True", "MigrationRunning", &message)).await
     }
 
-    /// Notes that it has ended. If it succeeded for this generation, only one version is stored.
+    /// Records in the definition's status that the migration has ended. If it succeeded and the
+    /// generation is unchanged, `storedVersions` is reduced to the storage version.
     pub(super) async fn end(&self, has_succeeded: bool) -> kube::Result<()> {
         let conditions = self.object.data["status"]["conditions"].as_array();
         let mut conditions = conditions.into_iter().flatten();
@@ -79,8 +82,8 @@ impl MigratedDefinition {
         self.apply(status).await
     }
 
-    /// The status to apply. It repeats `storedVersions`: an apply removes what its manager leaves
-    /// out.
+    /// Builds the status to apply. It repeats `storedVersions`, because a server-side apply removes
+    /// the fields that its manager omits.
     fn status(&self, status: &str, reason: &str, message: &str) -> Value {
         let condition = json!({
             "type": CONDITION, "status": status, "reason": reason, "message": message,

@@ -1,11 +1,12 @@
-//! Carries out StorageVersionMigrations: each object of a resource is written once more, so that
-//! the API server stores it in its present version and with its present key.
+//! Runs StorageVersionMigrations. Every object of a resource is written again, so that the API
+//! server stores it in the current storage version and with the current encryption key.
 //!
-//! A migration takes four steps, and each ends with one write of its status: it starts to run, it
-//! notes a resource version, it rewrites the objects up to that version, it stops running.
+//! A migration has four steps, each of which ends with one status write: it is marked as running,
+//! records a resource version, rewrites the objects up to that version, and is marked as not
+//! running.
 //!
-//! Invariants: the migrations of one resource run one after the other, the oldest first; a
-//! definition's `storedVersions` shrink only after a migration succeeded.
+//! Invariants: the migrations of one resource run sequentially, oldest first. A definition's
+//! `storedVersions` shrinks only after a migration has succeeded.
 
 mod definition;
 mod objects;
@@ -31,11 +32,12 @@ use self::definition::MigratedDefinition;
 use self::objects::{MigratedResource, RewriteProgress};
 
 const NAME: &str = "storage-version-migrator-controller";
-/// How long a resource may be missing, as its definition may be new. Compat: Kubernetes'.
+/// How long a resource may be missing from discovery before the migration fails, since its
+/// definition may be new. Compat: the same as in Kubernetes.
 const DISCOVERY_SECONDS_MAX: i64 = 60;
 const DISCOVERY_INTERVAL: Duration = Duration::from_secs(1);
 
-/// Runs the controller until the shutdown.
+/// Runs the storage version migrator until shutdown.
 pub async fn run(context: Context) {
     let migrations = context.informer::<StorageVersionMigration>();
     if !all_synced!(context, migrations) {
@@ -58,7 +60,7 @@ struct Migrator {
 }
 
 impl Migrator {
-    /// Takes the next step of the migration whose turn it is.
+    /// Advances the resource's running migration, or else its oldest waiting one, by one step.
     async fn reconcile(&self, resource: &str) -> ReconcileResult {
         let open = self.migrations.list().into_iter().filter(|migration| {
             resource_of(migration) == resource
@@ -147,7 +149,8 @@ impl Migrator {
     }
 }
 
-/// Notes how far a migration got. *Errors*: one that may pass, so that it is tried again.
+/// Records the progress of a migration in its conditions. *Errors*: returns a transient error, so
+/// that the migration is retried.
 fn report(
     migration: &mut StorageVersionMigration,
     now: Timestamp,
@@ -174,7 +177,8 @@ fn report(
     Ok(None)
 }
 
-/// `resource.group`, which is also the name of its definition.
+/// Returns the migrated resource as `resource.group`, which is also the name of its
+/// CustomResourceDefinition.
 fn resource_of(migration: &StorageVersionMigration) -> String {
     let resource = migration.spec.as_ref().map(|spec| &spec.resource);
     resource.map(|it| format!("{}.{}", it.resource, it.group)).unwrap_or_default()

@@ -12,27 +12,27 @@ use serde_json::json;
 
 const VERBS: [&str; 3] = ["update", "patch", "list"];
 const PAGE_OBJECTS: u32 = 500;
-/// How many objects are written at a time.
+/// The maximum number of objects that are written concurrently.
 const WRITES_MAX: usize = 8;
 
-/// A resource in the version through which it is rewritten.
+/// A resource to migrate, in the API version through which its objects are rewritten.
 pub(super) struct MigratedResource {
     client: Client,
     api: ApiResource,
     discovered: APIResource,
 }
 
-/// How far a rewrite got.
+/// The progress of rewriting a resource's objects.
 pub(super) struct RewriteProgress {
     pub(super) left: usize,
     pub(super) total: usize,
-    /// What stopped it.
+    /// The error that stopped the rewrite, if any.
     pub(super) error: Option<kube::Error>,
 }
 
 impl MigratedResource {
-    /// Looks `resource.group` up in discovery. It takes the storage version where that is served,
-    /// as another version may not have all fields.
+    /// Looks up `resource.group` in discovery. Prefers the storage version if it is served, because
+    /// another version may lack some fields.
     pub(super) async fn find(
         client: &Client,
         name: &str,
@@ -80,19 +80,20 @@ impl MigratedResource {
         Api::namespaced_with(self.client.clone(), namespace, &self.api)
     }
 
-    /// The resource version of now. What is written after it needs no migration.
+    /// Returns the current resource version. Objects written after it need no migration.
     pub(super) async fn latest_version(&self) -> kube::Result<String> {
         let list = self.objects("").list(&ListParams::default().limit(1)).await?;
         Ok(list.metadata.resource_version.unwrap_or_default())
     }
 
-    /// Rewrites the objects that are not newer than the checkpoint, as long as that is wanted.
+    /// Rewrites the objects whose resource version is not newer than the checkpoint. Stops early
+    /// once `is_wanted` returns false.
     pub(super) async fn rewrite(
         &self,
         checkpoint: u64,
         is_wanted: &(dyn Fn() -> bool + Sync),
     ) -> kube::Result<RewriteProgress> {
-        // Order: all are listed first, as a continue token would expire during the writes.
+        // Order: list all objects first, because a continue token would expire during the writes.
         let mut objects = self.list().await?;
         let total = objects.len();
         objects.retain(|(_, version)| !version.parse::<u64>().is_ok_and(|it| it > checkpoint));
@@ -111,7 +112,7 @@ impl MigratedResource {
         Ok(progress)
     }
 
-    /// All objects with their resource versions.
+    /// Lists the keys and resource versions of all objects.
     async fn list(&self) -> kube::Result<Vec<(ObjectKey, String)>> {
         let (mut objects, mut options) = (Vec::new(), ListParams::default().limit(PAGE_OBJECTS));
         loop {
@@ -127,7 +128,8 @@ impl MigratedResource {
         }
     }
 
-    /// Sends a patch that changes nothing. An object that was written or deleted since is done.
+    /// Sends a no-op patch so that the server stores the object again. An object that was updated
+    /// or deleted since it was listed counts as migrated.
     async fn touch(&self, key: &ObjectKey, version: &str) -> kube::Result<()> {
         let patch = Patch::Merge(json!({"metadata": {"resourceVersion": version}}));
         let by = PatchParams::apply(super::NAME);

@@ -6,7 +6,8 @@ use std::str::FromStr;
 
 use ipnet::IpNet;
 
-/// A range such as `10.0.0.0/24`. Ranges sort by family, then by their first address.
+/// An IP address range in CIDR form, such as `10.0.0.0/24`. Ranges sort by family, then by their
+/// first address.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub struct IpRange(IpNet);
 
@@ -16,28 +17,28 @@ pub struct IpRange(IpNet);
 pub struct InvalidRange(String);
 
 impl IpRange {
-    /// Whether its addresses are IPv6.
+    /// Returns whether this is an IPv6 range.
     pub fn is_v6(self) -> bool {
         self.0.addr().is_ipv6()
     }
 
-    /// The number after the slash.
+    /// Returns the prefix length, which is the number after the slash.
     pub fn prefix(self) -> u32 {
         self.0.prefix_len().into()
     }
 
-    /// The prefix of a single address of this family.
+    /// Returns the prefix length of a single address in this family: 32 or 128.
     pub fn prefix_max(self) -> u32 {
         self.0.max_prefix_len().into()
     }
 
-    /// The range of this prefix that holds the first address.
+    /// Returns the range with the given prefix length that contains this range's first address.
     #[must_use]
     pub fn with_prefix(self, prefix: u32) -> Self {
         Self::around(self.0.addr(), prefix).unwrap_or_else(|| self.0.addr().into())
     }
 
-    /// The following range of the same size; none at the end of all addresses.
+    /// Returns the next range of the same size, or `None` at the end of the address space.
     pub(crate) fn next(self) -> Option<Self> {
         let first = match self.0.broadcast() {
             IpAddr::V4(last) => Ipv4Addr::from_bits(last.to_bits().checked_add(1)?).into(),
@@ -46,19 +47,20 @@ impl IpRange {
         Self::around(first, self.prefix())
     }
 
-    /// Whether it holds every address of the other.
+    /// Returns whether this range contains every address of `other`.
     pub fn contains(self, other: Self) -> bool {
         self.0.contains(&other.0)
     }
 
-    /// Whether a host may have this address: not the network's own, nor IPv4's broadcast.
+    /// Returns whether the address is a usable host address of this range. The network address and
+    /// the IPv4 broadcast address are not.
     pub(crate) fn has_host(self, address: IpAddr) -> bool {
         self.0.contains(&address)
             && address != self.0.network()
             && (self.is_v6() || address != self.0.broadcast())
     }
 
-    /// The addresses that hosts may have, in rising order.
+    /// Returns the usable host addresses in ascending order.
     pub fn hosts(self) -> impl Iterator<Item = IpAddr> {
         self.0.hosts().filter(move |address| self.has_host(*address))
     }

@@ -1,8 +1,9 @@
-//! Gives each Service of type LoadBalancer an address of a range. kube-proxy forwards what arrives
-//! for that address; bringing it to a node is the network's part.
+//! Assigns each Service of type LoadBalancer an address from a configured range. kube-proxy
+//! forwards the traffic that arrives for that address; routing it to a node is up to the network.
 //!
-//! Invariant: no two Services get the same address. There is one worker, and an address is reserved
-//! before it is written, since the cache shows a write later, even one that seemed to fail.
+//! Invariant: no two Services get the same address. There is a single worker, and it reserves an
+//! address before writing it, because the cache shows a write only later, even a write that
+//! appeared to fail.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
@@ -23,7 +24,7 @@ use parking_lot::Mutex;
 
 use super::ip_range::IpRange;
 
-/// Runs until shutdown.
+/// Runs the load balancer controller until shutdown.
 pub async fn run(context: Context, ranges: Vec<IpRange>) {
     if ranges.is_empty() {
         return;
@@ -55,7 +56,8 @@ struct LoadBalancers {
 
 impl LoadBalancers {
     fn service_changed(&self, change: &Change<Service>) {
-        // Order: the Service gives up its reservation before the others look for an address.
+        // Order: queue this Service first, so that it releases its reservation before other
+        // Services look for an address.
         self.queue.add(ObjectKey::of(&**change.object()));
         let frees_address = match change {
             Change::Updated { old, new } => {
@@ -105,7 +107,7 @@ impl LoadBalancers {
         Ok(None)
     }
 
-    /// One address for each of the Service's families that has a range.
+    /// Chooses one address for each of the Service's IP families that has a configured range.
     fn choose(
         &self,
         key: &ObjectKey,
@@ -149,7 +151,8 @@ impl LoadBalancers {
     }
 }
 
-/// None for other types, and for a Service whose class names another controller.
+/// Returns the spec of a LoadBalancer Service that this controller handles. Returns `None` for
+/// other Service types and for a Service with a `loadBalancerClass`.
 fn balancer_spec(service: &Service) -> Option<&ServiceSpec> {
     let spec = service.spec.as_ref().filter(|spec| spec.load_balancer_class.is_none())?;
     (spec.type_.as_deref() == Some("LoadBalancer")).then_some(spec)

@@ -1,5 +1,5 @@
-//! Copies the hand-written Endpoints of Services without a selector into EndpointSlices, which are
-//! all that kube-proxy reads.
+//! Mirrors the manually managed Endpoints of Services without a selector into EndpointSlices,
+//! because kube-proxy reads only EndpointSlices.
 
 use std::net::IpAddr;
 use std::sync::Arc;
@@ -22,12 +22,12 @@ use super::subsets;
 
 const MANAGER: &str = "endpointslicemirroring-controller.k8s.io";
 const SKIP: &str = "endpointslice.kubernetes.io/skip-mirror";
-/// On Endpoints that old programs use as a lock.
+/// The annotation on Endpoints that older programs use as a leader election lock.
 const LEADER: &str = "control-plane.alpha.kubernetes.io/leader";
-/// How many addresses of one subset are mirrored: all that a slice can hold.
+/// The maximum number of addresses mirrored per subset, which is the capacity of a slice.
 const ADDRESSES_MAX: usize = 1000;
 
-/// Runs until shutdown.
+/// Runs the EndpointSlice mirroring controller until shutdown.
 pub async fn run(context: Context) {
     let queue = Queue::new();
     let mirror = Arc::new(EndpointsMirror {
@@ -97,7 +97,7 @@ impl EndpointsMirror {
     }
 }
 
-/// The Endpoints of this name, if they are to be mirrored.
+/// Returns the Service's Endpoints if they should be mirrored.
 fn source(
     service: Option<Arc<Service>>,
     endpoints: Option<Arc<Endpoints>>,

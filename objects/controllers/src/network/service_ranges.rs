@@ -1,6 +1,7 @@
-//! ServiceCIDRs: marks them ready, and keeps a deleted one while a Service depends on it.
+//! The ServiceCIDR controller. It marks ServiceCIDRs as ready and keeps a deleted one for as long
+//! as a Service depends on it.
 //!
-//! Invariant: each address of a Service lies in a ServiceCIDR.
+//! Invariant: every Service address lies in a ServiceCIDR.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -25,10 +26,11 @@ const FINALIZER: &str = "networking.k8s.io/service-cidr-finalizer";
 const MANAGED_BY: &str = "ipaddress.kubernetes.io/managed-by";
 const IN_USE: &str = "There are still IPAddresses referencing the ServiceCIDR, please remove them \
                       or create a new ServiceCIDR";
-/// The time that API servers get to notice a deletion and stop giving out addresses.
+/// The time that API servers are given to notice a deletion and stop allocating addresses from the
+/// range.
 const GRACE: Duration = Duration::from_secs(10);
 
-/// Runs until shutdown.
+/// Runs the ServiceCIDR controller until shutdown.
 pub async fn run(context: Context) {
     let it = Arc::new(ServiceRanges {
         clock: context.clock,
@@ -84,7 +86,8 @@ impl ServiceRanges {
         Ok(None)
     }
 
-    /// Whether a Service has an address in this deleted range, and in none that stays.
+    /// Returns whether a Service has an address in this deleted range that no remaining range
+    /// covers.
     fn is_needed(&self, range: &ServiceCIDR) -> bool {
         let staying = self.ranges.list().into_iter().filter(|it| !is_being_deleted(&it.metadata));
         let others: Vec<_> = staying.flat_map(|other| networks(&other)).collect();

@@ -6,18 +6,20 @@ use std::hash::Hash;
 
 use k8s_openapi::api::core::v1::{EndpointAddress, EndpointPort, EndpointSubset};
 
-/// An address is copied into each subset that has one of its ports; at most this often in all.
+/// The maximum number of extra address copies in the canonical form. An address is copied into each
+/// subset that has one of its ports.
 const COPIES_MAX: usize = 100_000;
 
-/// Addresses by IP and pod, with whether they are ready.
+/// The addresses of a port and their readiness, keyed by IP and pod UID.
 type PortMembers<'a> = BTreeMap<(&'a str, Option<&'a str>), (&'a EndpointAddress, bool)>;
 
-/// The same addresses and ports, sorted, with each port in one subset. Ports share a subset if they
-/// have the same addresses. An address that is listed as both ready and not ready is not ready.
+/// Returns the same addresses and ports in sorted order, with each port in exactly one subset.
+/// Ports share a subset if they have the same addresses. An address that is listed as both ready
+/// and not ready counts as not ready.
 ///
-/// Subsets whose canonical form would be vastly larger are returned as they are.
+/// Subsets whose canonical form would be vastly larger are returned unchanged.
 pub(super) fn canonical(subsets: &[EndpointSubset]) -> Vec<EndpointSubset> {
-    // Each port with the positions of the subsets that list it.
+    // Map each port to the positions of the subsets that list it.
     let mut by_port = BTreeMap::<_, (Option<&EndpointPort>, Vec<usize>)>::new();
     for (at, subset) in subsets.iter().enumerate().filter(|(_, it)| addresses(it).next().is_some())
     {
@@ -60,7 +62,7 @@ fn merge(listed: Vec<(&EndpointAddress, bool)>) -> PortMembers<'_> {
     members
 }
 
-/// Is equal for two ports if they have the same addresses.
+/// Returns a key that is equal for two ports if they have the same addresses.
 fn identity<'a>(members: &PortMembers<'a>) -> Vec<impl Eq + Hash + use<'a>> {
     let parts = members.iter().map(|(key, &(address, is_ready))| {
         let target = address.target_ref.as_ref().map(|it| (&it.kind, &it.namespace, &it.name));
@@ -69,13 +71,13 @@ fn identity<'a>(members: &PortMembers<'a>) -> Vec<impl Eq + Hash + use<'a>> {
     parts.collect()
 }
 
-/// The addresses of a subset, the ready ones first, with whether they are ready.
+/// Returns the addresses of a subset with their readiness, ready addresses first.
 pub(super) fn addresses(subset: &EndpointSubset) -> impl Iterator<Item = (&EndpointAddress, bool)> {
     let ready = subset.addresses.iter().flatten().map(|address| (address, true));
     ready.chain(subset.not_ready_addresses.iter().flatten().map(|address| (address, false)))
 }
 
-/// A subset as the server returns it: without empty lists.
+/// Builds a subset in the form that the server returns, which omits empty lists.
 pub(super) fn subset<'a>(
     ports: Vec<EndpointPort>,
     addresses: impl IntoIterator<Item = (&'a EndpointAddress, bool)>,

@@ -1,4 +1,5 @@
-//! Tells kubelets how long they may cache Secrets and ConfigMaps: longer in a larger cluster.
+//! Annotates nodes with how long kubelets may cache Secrets and ConfigMaps. The TTL grows with the
+//! cluster's size.
 
 use std::sync::Arc;
 
@@ -16,10 +17,12 @@ use parking_lot::Mutex;
 use serde_json::json;
 
 const TTL: &str = "node.alpha.kubernetes.io/ttl";
-/// Above so many nodes, so many seconds. *Source*: kube-controller-manager 1.37.
+/// Pairs of a node count and the TTL in seconds that applies above that count. *Source*:
+/// kube-controller-manager 1.37.
 const STEPS: [(usize, u32); 4] = [(2000, 300), (1000, 60), (500, 30), (100, 15)];
 
-/// Runs until shutdown. A node learns a new value at its next change, which spreads the writes.
+/// Runs the TTL controller until shutdown. A node gets a new TTL only when it next changes, which
+/// spreads out the writes.
 pub async fn run(context: Context) {
     let (client, nodes) = (context.client.clone(), context.informer());
     let it = Arc::new(TtlAnnotator { client, nodes, seconds: Mutex::new(0) });
@@ -51,7 +54,8 @@ impl TtlAnnotator {
     }
 }
 
-/// A step that was reached is kept until the cluster is a tenth below it.
+/// Returns the TTL for a cluster size. Once a step is reached, it is kept until the cluster shrinks
+/// to 10% below its threshold.
 fn ttl_seconds(nodes: usize, before: u32) -> u32 {
     let holds = |&(size, seconds): &(usize, u32)| {
         nodes > size || (before >= seconds && nodes * 10 >= size * 9)

@@ -1,8 +1,10 @@
-//! Adoption and release: an owner manages what its selector selects, and nothing else.
+//! Adopts and releases objects, so that an owner controls exactly the objects that its selector
+//! matches.
 //!
-//! Invariants: an object with another managing owner is never touched. An object is adopted only
-//! after the owner was read from the server itself, alive and with the same uid, so that an owner
-//! deleted meanwhile does not take orphans with it. Both writes fail if the object changed.
+//! Invariants: an object with a different controlling owner is never touched. An object is adopted
+//! only after a direct read from the server shows that the owner is alive and has the same UID, so
+//! that a concurrently deleted owner does not take orphans with it. Adoption and release both fail
+//! if the object has changed.
 
 use std::sync::Arc;
 
@@ -20,20 +22,21 @@ use kube::{Client, Resource};
 use serde::de::DeserializeOwned;
 use serde_json::json;
 
-/// What is to be done with an object that may belong to an owner.
+/// The action that an owner takes on an object that may belong to it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Claim {
-    /// It is the owner's.
+    /// The owner controls the object and still selects it.
     Keep,
-    /// It has no controller, and the owner selects it.
+    /// The object has no controller, and the owner selects it.
     Adopt,
-    /// It is the owner's, who does not select it any more.
+    /// The owner controls the object but does not select it any more.
     Release,
-    /// It is not the owner's business.
+    /// The owner must leave the object alone.
     Ignore,
 }
 
-/// Decides over one object. Nothing is adopted by an owner that is being deleted, nor released.
+/// Decides whether the owner keeps, adopts, releases or ignores an object. An owner that is being
+/// deleted neither adopts nor releases.
 pub(crate) fn claim<O: Resource, K: Resource>(
     owner: &O,
     selector: &LabelSelector,
@@ -51,12 +54,10 @@ pub(crate) fn claim<O: Resource, K: Resource>(
     }
 }
 
-/// All objects of an owner after adoptions and releases; what was adopted just now is among them as
-/// the server returned it.
+/// Performs adoptions and releases, and returns all objects that the owner then controls. Newly
+/// adopted objects are included as the server returned them.
 ///
-/// # Errors
-/// A failed adoption or release; the others were still done. An object of the owner that cannot be
-/// read, which the owner would otherwise replace.
+/// # Errors Fails if an adoption or release fails; the others are still performed. Also fails if an object of the owner cannot be parsed, because the owner would otherwise replace it.
 pub(crate) async fn claim_all<O, K>(
     client: &Client,
     owner: &O,
@@ -70,10 +71,10 @@ where
     claim_tracked(client, owner, selector, informer, None).await
 }
 
-/// As [`claim_all`]; an adopted object gets the finalizer, and a released one loses it.
+/// Like [`claim_all`], but also adds the finalizer to adopted objects and removes it from released
+/// ones.
 ///
-/// # Errors
-/// As there.
+/// # Errors Fails if an adoption or release fails, or if an object of the owner cannot be parsed.
 pub(crate) async fn claim_tracked<O, K>(
     client: &Client,
     owner: &O,
@@ -88,7 +89,7 @@ where
     claim_eligible(client, owner, selector, informer, finalizer, &|_| true).await
 }
 
-/// As [`claim_tracked`]; an object that is not eligible counts as not selected.
+/// Like [`claim_tracked`], but treats an object that is not eligible as not selected.
 pub(crate) async fn claim_eligible<O, K>(
     client: &Client,
     owner: &O,
@@ -184,7 +185,8 @@ where
     patch_owners(api, object, &owners, &finalizers).await.map(drop)
 }
 
-/// Nothing if the object is gone or is another one by now.
+/// Patches the object's owner references and finalizers. Returns `None` if the object is gone or
+/// has been replaced by another with the same name.
 async fn patch_owners<K: InformerKind>(
     api: &Api<K>,
     object: &K,

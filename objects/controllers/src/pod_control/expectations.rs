@@ -1,10 +1,11 @@
-//! What a controller did and has not yet seen come back through its informer.
+//! Tracks the creations and deletions that a controller has requested but not yet observed through
+//! its informer.
 //!
-//! Invariant: while creations or deletions of an owner are expected, its controller neither creates
-//! nor deletes more: a slow cache never makes it do the same thing twice. Expectations lapse after
-//! a while, so that a lost event delays and never stops.
+//! Invariant: while an owner has unmet expectations, its controller creates and deletes nothing
+//! more, so a slow cache never causes duplicate work. Expectations expire after a while, so a lost
+//! event only delays the controller and never blocks it.
 //!
-//! Must not know: kinds. The owner is a key, the expected objects are uids or plain counts.
+//! Must not know: kinds. The owner is a key, and the expected objects are UIDs or plain counts.
 
 use std::collections::{HashMap, HashSet};
 use std::time::Duration;
@@ -13,7 +14,7 @@ use controller_runtime::key::ObjectKey;
 use parking_lot::Mutex;
 use tokio::time::Instant;
 
-/// After this long an unseen event is taken for lost.
+/// The timeout after which an expected event is considered lost.
 const LAPSE: Duration = Duration::from_secs(5 * 60);
 
 /// The expectations of all owners of one controller.
@@ -25,7 +26,8 @@ pub(crate) struct Expectations {
 #[derive(Debug)]
 struct PendingChanges {
     creations: i64,
-    /// By uid: a pod's end is seen twice, as a deletion timestamp and as its disappearance.
+    /// The UIDs of the expected deletions. A count would not work, because a pod's deletion is
+    /// observed twice: as a deletion timestamp and as its removal.
     deletions: HashSet<String>,
     since: Instant,
 }
@@ -37,7 +39,7 @@ impl Default for PendingChanges {
 }
 
 impl Expectations {
-    /// Before the creations are asked for: this many will be seen.
+    /// Records that `count` creations are expected. Call this before sending the requests.
     pub(crate) fn expect_creations(&self, owner: &ObjectKey, count: usize) {
         let mut owners = self.owners.lock();
         let expected = owners.entry(owner.clone()).or_default();
@@ -45,7 +47,8 @@ impl Expectations {
         expected.since = Instant::now();
     }
 
-    /// Before the deletions are asked for: the ends of these uids will be seen.
+    /// Records that the deletions of these UIDs are expected. Call this before sending the
+    /// requests.
     pub(crate) fn expect_deletions(
         &self,
         owner: &ObjectKey,
@@ -57,12 +60,13 @@ impl Expectations {
         expected.since = Instant::now();
     }
 
-    /// A creation was seen, or failed and will not be.
+    /// Records that an expected creation was observed, or that it failed and will never be
+    /// observed.
     pub(crate) fn creation_seen(&self, owner: &ObjectKey) {
         self.creations_lapsed(owner, 1);
     }
 
-    /// So many creations will not be seen, as they were never asked for.
+    /// Cancels `count` expected creations that will never be observed because they were not made.
     pub(crate) fn creations_lapsed(&self, owner: &ObjectKey, count: usize) {
         if let Some(expected) = self.owners.lock().get_mut(owner) {
             // Another client's creation may have been counted, so the count stops at zero.
@@ -71,14 +75,15 @@ impl Expectations {
         }
     }
 
-    /// The end of this object was seen, or its deletion failed.
+    /// Records that the deletion of this object was observed, or that it failed.
     pub(crate) fn deletion_seen(&self, owner: &ObjectKey, uid: &str) {
         if let Some(expected) = self.owners.lock().get_mut(owner) {
             expected.deletions.remove(uid);
         }
     }
 
-    /// Whether the cache shows all that was done for this owner.
+    /// Returns whether the cache shows all expected changes for this owner, or the expectations
+    /// have expired.
     pub(crate) fn met(&self, owner: &ObjectKey) -> bool {
         let mut owners = self.owners.lock();
         let is_met = owners.get(owner).is_none_or(|expected| {
@@ -87,13 +92,14 @@ impl Expectations {
             all_seen || expected.since.elapsed() > LAPSE
         });
         if is_met {
-            // A lost event must not count against the next changes too.
+            // Drop expired expectations too, so that a lost event does not also delay the next
+            // changes.
             owners.remove(owner);
         }
         is_met
     }
 
-    /// The owner is gone.
+    /// Drops the expectations of a deleted owner.
     pub(crate) fn forget(&self, owner: &ObjectKey) {
         self.owners.lock().remove(owner);
     }

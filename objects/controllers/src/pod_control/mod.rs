@@ -1,9 +1,10 @@
-//! Controllers that manage pods: which of their keys a pod's change wakes, and creating and
-//! deleting pods in numbers.
+//! Shared code for controllers that manage pods: queueing the owners affected by a pod change, and
+//! creating and deleting pods in bulk.
 //!
-//! Invariants: every change of a pod meets the expectations of its owner before the owner is woken.
-//! Creations start with one and double with success, so that a template that the server refuses
-//! costs one call and not hundreds; what was expected and not done is taken back.
+//! Invariants: a pod change updates its owner's expectations before the owner is queued. Creations
+//! start with one pod and double after each successful batch, so a template that the server rejects
+//! costs one request rather than hundreds. Expectations for requests that were not carried out are
+//! cancelled.
 
 pub(crate) mod claim;
 pub(crate) mod expectations;
@@ -26,18 +27,18 @@ use kube::api::{DeleteParams, PostParams, Preconditions};
 use kube::{Client, Resource};
 use serde::Deserialize;
 
-/// So many calls are under way at the same time: each takes a connection of its own.
+/// The maximum number of concurrent requests. Each uses its own connection.
 pub(crate) const CALLS_MAX: usize = 32;
 
-/// The templates of the pods that one owner has under way add up to at most this many bytes of
-/// JSON, or are a single one. A pod in memory is tens of times larger than its JSON.
+/// The limit on the total JSON size of the templates of one owner's in-flight pod creations. A
+/// single creation is always allowed. A pod in memory is tens of times larger than its JSON.
 const TEMPLATE_BYTES_MAX: usize = 512 * 1024;
 
-/// An owner of many pods is looked at again at most this often while they change.
+/// The minimum interval between two reconciliations of an owner while its pods change.
 const PACE: Duration = Duration::from_millis(20);
 
-/// Limits how fast an owner gets pods if it wants so many that they could fill the memory within
-/// minutes. Other owners have no limit.
+/// Limits the pod creation rate of an owner that wants so many pods that they could exhaust memory
+/// within minutes. Other owners are not limited.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct CreationRate {
     is_limited: bool,
@@ -45,10 +46,11 @@ pub(crate) struct CreationRate {
 
 impl CreationRate {
     const UNLIMITED_PODS_MAX: i32 = 20_000;
-    /// *Source*: the default of kube-controller-manager's `--kube-api-qps`.
+    /// The pod creation rate of a limited owner. *Source*: the default of kube-controller-manager's
+    /// `--kube-api-qps`.
     const PODS_PER_SECOND: usize = 20;
 
-    /// Returns the rate of an owner that wants so many pods at a time.
+    /// Returns the creation rate for an owner that wants `wanted` pods at a time.
     pub(crate) fn of(wanted: i32) -> Self {
         Self { is_limited: wanted > Self::UNLIMITED_PODS_MAX }
     }
@@ -58,7 +60,7 @@ impl CreationRate {
         if self.is_limited { missing.min(Self::PODS_PER_SECOND) } else { missing }
     }
 
-    /// Waits for the time that so many creations take at this rate: a second at most.
+    /// Sleeps for the time that `created` creations take at this rate, which is at most one second.
     pub(crate) async fn pause(self, created: usize) {
         if self.is_limited {
             let share = self.limit(created) as f64 / Self::PODS_PER_SECOND as f64;
@@ -67,18 +69,18 @@ impl CreationRate {
     }
 }
 
-/// How a controller finds its keys from a pod.
+/// Maps a pod to the keys of the owners that a controller must reconcile.
 pub(crate) trait PodOwners {
-    /// The key of the owner that manages the pod, if it is of this controller's kind.
+    /// Returns the key of the pod's controlling owner, if the owner is of this controller's kind.
     fn owner_of(&self, pod: &Pod) -> Option<ObjectKey>;
 
-    /// The keys that would adopt a pod that has no controller.
+    /// Returns the keys of the owners that would adopt a pod that has no controller.
     fn adopters_of(&self, pod: &Pod) -> Vec<ObjectKey>;
 }
 
-/// The pods of one controller.
+/// The state that a controller needs to create, delete and track its pods.
 pub(crate) struct OwnedPods {
-    /// For the calls.
+    /// The client for creating and deleting pods.
     pub(crate) client: Client,
     /// Records an event for each pod.
     pub(crate) recorder: Recorder,
@@ -88,7 +90,7 @@ pub(crate) struct OwnedPods {
     pub(crate) queue: Queue<ObjectKey>,
 }
 
-/// Only the name is read from the response to a creation.
+/// The part of a creation response that is parsed, which is only the pod's name.
 #[derive(Deserialize)]
 struct NewPod {
     metadata: NewPodName,
@@ -100,12 +102,12 @@ struct NewPodName {
 }
 
 impl OwnedPods {
-    /// Nothing expected, nothing to be looked at.
+    /// Creates the state with no expectations and an empty queue.
     pub(crate) fn new(client: Client, recorder: Recorder) -> Self {
         Self { client, recorder, expectations: Expectations::default(), queue: Queue::paced(PACE) }
     }
 
-    /// Wakes whom a pod's change concerns.
+    /// Updates the expectations and queues the owners that a pod change affects.
     pub(crate) fn changed(&self, owners: &impl PodOwners, change: &Change<Pod>) {
         match change {
             Change::Added(pod) if is_being_deleted(&pod.metadata) => self.gone(owners, pod),
@@ -158,12 +160,10 @@ impl OwnedPods {
         }
     }
 
-    /// Creates `count` pods from a template. `make` builds each by its position, just before it is
-    /// sent.
+    /// Creates `count` pods from a template. `make` builds each pod from its position just before
+    /// the pod is sent.
     ///
-    /// # Errors
-    /// The first refusal; pods that were created stay. A terminating namespace is not an error,
-    /// because the owner is deleted with it.
+    /// # Errors Returns the first rejection; pods that were already created are kept. A terminating namespace is not an error, because the owner is deleted with it.
     pub(crate) async fn create<K>(
         &self,
         key: &ObjectKey,
@@ -227,10 +227,9 @@ impl OwnedPods {
         }
     }
 
-    /// Deletes pods of an owner, all at once.
+    /// Deletes pods of an owner concurrently.
     ///
-    /// # Errors
-    /// Some were not deleted. One that is gone already counts as deleted.
+    /// # Errors Fails if any pod could not be deleted. A pod that is already gone counts as deleted.
     pub(crate) async fn delete<K>(
         &self,
         key: &ObjectKey,
@@ -252,7 +251,8 @@ impl OwnedPods {
         let uids = pods.iter().filter_map(|pod| pod.metadata.uid.clone());
         self.expectations.expect_deletions(key, uids);
         let api = Api::<Pod>::namespaced(self.client.clone(), &key.namespace);
-        // Collected first: the compiler does not see through a stream of borrowing closures.
+        // Collect the futures first, because the compiler cannot check the lifetimes of a stream of
+        // borrowing closures.
         let calls: Vec<_> = pods.iter().map(|pod| self.delete_one(key, owner, &api, pod)).collect();
         let results: Vec<_> = stream::iter(calls).buffer_unordered(CALLS_MAX).collect().await;
         let tried = results.len();
@@ -275,7 +275,7 @@ impl OwnedPods {
     ) -> Result<(), kube::Error> {
         let name = pod.metadata.name.as_deref().unwrap_or_default();
         let uid = pod.metadata.uid.clone();
-        // The uid keeps a new pod of the same name safe.
+        // The UID precondition prevents deleting a new pod with the same name.
         let params = DeleteParams::default()
             .preconditions(Preconditions { uid: uid.clone(), resource_version: None });
         match api.delete(name, &params).await {
@@ -301,13 +301,14 @@ impl OwnedPods {
     }
 }
 
-/// Returns how many pods of this template may be under way at the same time.
+/// Returns how many pods of this template may be created concurrently.
 pub(crate) fn creations_max(template: &PodTemplateSpec) -> usize {
     (TEMPLATE_BYTES_MAX / body(template).len().max(1)).clamp(1, CALLS_MAX)
 }
 
-/// Calls `one` for the items in batches of 1, 2, 4 … until all are done or a batch had a failure;
-/// how many succeeded, and the first failure. At most `calls_max` calls exist at a time.
+/// Calls `one` for the items in batches of 1, 2, 4 and so on, until all are done or a batch has a
+/// failure. Returns the number of successes and the first failure. At most `calls_max` calls run
+/// concurrently.
 pub(crate) async fn slow_start<T, F, R, E>(
     mut items: impl ExactSizeIterator<Item = T>,
     calls_max: usize,

@@ -1,7 +1,9 @@
-//! Creates the ResourceClaims of pods from templates, and frees claims when their pods have ended.
+//! Creates the ResourceClaims of pods from templates, and releases claims when their pods have
+//! finished.
 //!
-//! Invariants: a pod's entry gets one claim, however far the cache is behind. A reservation ends
-//! only when its pod is finished, or the API server itself says that the pod is gone.
+//! Invariants: each entry in a pod's `spec.resourceClaims` gets exactly one claim, however far the
+//! cache lags. A reservation is removed only when its pod has finished or the API server confirms
+//! that the pod is gone.
 //!
 //! Must not know: how devices are chosen.
 
@@ -28,11 +30,12 @@ use parking_lot::Mutex;
 use serde_json::{Value, json};
 
 const NAME: &str = "resourceclaim-controller";
-/// Says for which entry of its pod a claim was created.
+/// The annotation that names the entry in the pod's `spec.resourceClaims` for which a claim was
+/// created.
 const ENTRY_ANNOTATION: &str = "resource.kubernetes.io/pod-claim-name";
 const NAME_PREFIX_BYTES_MAX: usize = 57;
 
-/// Runs until shutdown.
+/// Runs the resource claim controller until shutdown.
 pub async fn run(context: Context) {
     let it = Arc::new(ResourceClaimController {
         client: context.client.clone(),
@@ -72,7 +75,7 @@ struct ResourceClaimController {
     templates: Informer<ResourceClaimTemplate>,
     pod_queue: Queue<ObjectKey>,
     claim_queue: Queue<ObjectKey>,
-    /// A claim or template, and the name of a pod that refers to it.
+    /// Pairs of a claim's or template's key and the name of a pod that refers to it.
     references: Mutex<BTreeSet<(ObjectKey, String)>>,
     /// The names of the claims that this process created, by pod and entry.
     created: Mutex<HashMap<ObjectKey, HashMap<String, String>>>,
@@ -161,7 +164,7 @@ impl ResourceClaimController {
         Ok(owned)
     }
 
-    /// The name of the claim that an entry with a template already has.
+    /// Returns the name of the claim that was already created for a template entry, if any.
     async fn find(
         &self,
         pod: &Pod,
@@ -204,7 +207,7 @@ impl ResourceClaimController {
         Ok(name)
     }
 
-    /// Reserves allocated claims for a pod that got its node without the scheduler.
+    /// Reserves allocated claims for a pod that was bound to its node without the scheduler.
     async fn reserve(&self, pod: &Pod) -> Result<(), Error> {
         for entry in claims::resolve(pod) {
             if let Some(claim) = entry.key.and_then(|key| self.claims.get(&key))
@@ -230,7 +233,8 @@ impl ResourceClaimController {
         }
         let shrinks = remaining.len() < claims::consumers(&claim).len();
         let is_deleted = is_being_deleted(&claim.metadata);
-        // Without the finalizer, the allocation is not the scheduler's and stays.
+        // Deallocate only if the claim has the finalizer. Otherwise the scheduler did not make the
+        // allocation, and it must stay.
         if remaining.is_empty() && claims::has_finalizer(&claim) && (shrinks || is_deleted) {
             let status = json!({ "reservedFor": null, "allocation": null, "devices": null });
             claim = self.patch(&claim, json!({ "status": status })).await?;
@@ -263,7 +267,8 @@ impl ResourceClaimController {
         Ok(api.get_opt(&key.name).await?.is_none_or(|pod| !is_it(&pod)))
     }
 
-    /// A merge patch for this very version of the claim, or of its status if the patch has one.
+    /// Applies a merge patch to the claim, provided that its resource version is unchanged. A patch
+    /// that contains `status` goes to the status subresource.
     async fn patch(
         &self,
         claim: &ResourceClaim,
@@ -288,7 +293,7 @@ fn will_not_run(pod: &Pod) -> bool {
     pods::is_finished(pod) || (is_being_deleted(&pod.metadata) && pods::node_name(pod).is_none())
 }
 
-/// The pod's claims, and the templates of those that it does not have yet.
+/// Returns the keys of the pod's claims, and of the templates for the claims that do not exist yet.
 fn references_of(pod: &Pod) -> Vec<ObjectKey> {
     let key = |name: &String| ObjectKey::new(pod.namespace().unwrap_or_default(), name);
     let extended = pod.status.as_ref().and_then(|it| it.extended_resource_claim_status.as_ref());
@@ -298,7 +303,8 @@ fn references_of(pod: &Pod) -> Vec<ObjectKey> {
     of_entries.chain(extended.map(|status| key(&status.resource_claim_name))).collect()
 }
 
-/// If the two names are too long together, each loses the same share.
+/// Builds the `generateName` prefix of a claim. If the pod name and entry name are too long
+/// together, both are shortened proportionally.
 fn name_prefix(pod: &str, entry: &str) -> String {
     let whole = format!("{pod}-{entry}-");
     if whole.len() <= NAME_PREFIX_BYTES_MAX {

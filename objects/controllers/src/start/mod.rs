@@ -1,6 +1,6 @@
-//! Starts what the options ask for and waits until it has stopped.
+//! Starts the controllers that the options select and waits until they have stopped.
 //!
-//! Invariant: a controller that is not asked for costs nothing: its kinds are not even watched.
+//! Invariant: a controller that is not selected costs nothing; its kinds are not even watched.
 
 mod names;
 mod options;
@@ -20,10 +20,10 @@ use table::{CONTROLLERS, Controller};
 pub use names::UnknownController;
 pub use options::Options;
 
-/// Runs the controllers until `shutdown`, and returns when their work has stopped. With leader
-/// election it also returns, at once, when the leadership is lost; nothing is written after that.
+/// Runs the controllers until `shutdown` and returns once they have stopped. With leader election,
+/// it also returns immediately when leadership is lost, and nothing is written after that.
 ///
-/// The API server may start later than this: everything waits for it.
+/// The API server may start later; the controllers wait for it.
 pub async fn run(client: Client, mut options: Options, shutdown: CancellationToken) {
     let health = options.health.clone();
     if options.leader_elect {
@@ -43,8 +43,8 @@ pub async fn run(client: Client, mut options: Options, shutdown: CancellationTok
     health.set_leading(false);
 }
 
-/// As [`run`], for a process that must not exit: after it has lost the leadership it campaigns
-/// again, and then starts the controllers with empty caches.
+/// Like [`run`], but for a process that must not exit. After losing leadership it campaigns again,
+/// and then restarts the controllers with empty caches.
 pub async fn run_campaigning(client: Client, options: Options, shutdown: CancellationToken) {
     while !shutdown.is_cancelled() {
         run(client.clone(), options.clone(), shutdown.clone()).await;

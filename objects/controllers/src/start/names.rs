@@ -1,4 +1,5 @@
-//! The words of `--controllers`: kube-controller-manager's names and their older aliases.
+//! Parses the values of `--controllers`: kube-controller-manager's controller names and their older
+//! aliases.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -9,7 +10,7 @@ use crate::start::table::CONTROLLERS;
 #[error("{0:?} is not a known controller")]
 pub struct UnknownController(String);
 
-/// Older names, and the present ones without `-controller`.
+/// Pairs of an older alias and the current controller name without its `-controller` suffix.
 const ALIASES: &[(&str, &str)] = &[
     ("attachdetach", "persistentvolume-attach-detach"),
     ("bootstrapsigner", "bootstrap-signer"),
@@ -33,10 +34,11 @@ const ALIASES: &[(&str, &str)] = &[
     ("tokencleaner", "token-cleaner"),
 ];
 
-/// `*` does not include these.
+/// The controllers that `*` does not include.
 const OFF_BY_DEFAULT: [&str; 2] = ["bootstrap-signer-controller", "token-cleaner-controller"];
 
-/// Controllers of kube-controller-manager that have no row. It does not run them by default either.
+/// The controllers of kube-controller-manager that Engram does not implement.
+/// kube-controller-manager does not run them by default either.
 const WITHOUT_ROW: &[&str] = &[
     "podgroup-protection-controller",
     "resourcepoolstatusrequest-controller",
@@ -44,15 +46,15 @@ const WITHOUT_ROW: &[&str] = &[
     "storageversion-garbage-collector-controller",
 ];
 
-/// Compat: in earlier releases the first name stood for both controllers. It still switches the
-/// second, unless that is named itself.
+/// Pairs of controllers that earlier releases ran under the first name. Compat: the first name
+/// still enables or disables the second controller, unless that controller is named explicitly.
 const COMPANIONS: [(&str, &str); 3] = [
     ("endpointslice-controller", "endpoints-controller"),
     ("job-controller", "ttl-after-finished-controller"),
     ("serviceaccount-controller", "root-ca-certificate-publisher-controller"),
 ];
 
-/// The controllers that these words switch on. *Errors*: a name that is not known.
+/// Returns the controllers that these `--controllers` values enable. *Errors*: a name is unknown.
 pub(crate) fn select(words: &[&str]) -> Result<BTreeSet<&'static str>, UnknownController> {
     let mut switches = BTreeMap::new();
     let mut implied = BTreeMap::new();

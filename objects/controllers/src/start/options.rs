@@ -1,4 +1,4 @@
-//! What runs, and how.
+//! The options that select and configure the controllers.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -17,51 +17,55 @@ use crate::node::ranges::NodeRangeSettings;
 use crate::start::names;
 use crate::storage::VolumeSettings;
 
-/// What runs, and how. [`Options::default`] is all of it in one process, with a few nodes.
+/// The options that select and configure the controllers. [`Options::default`] runs all default
+/// controllers in one process, with a few simulated nodes.
 #[derive(Debug, Clone)]
 pub struct Options {
     /// The names of the controllers that run.
     pub controllers: BTreeSet<&'static str>,
     /// The scheduler's profiles and extenders.
     pub scheduler: SchedulerConfig,
-    /// How many simulated nodes there are; 0 for none.
+    /// The number of simulated nodes, which may be 0.
     pub sim_nodes: usize,
-    /// How many keys of one kind and one namespace are worked on at the same time.
+    /// The maximum number of keys of one kind and namespace that are reconciled concurrently.
     pub workers: usize,
-    /// Whether only the holder of a Lease works; needed as soon as two of these processes run.
+    /// Whether to run the controllers only while holding the leader Lease. This is required as soon
+    /// as two of these processes run.
     pub leader_elect: bool,
-    /// The name this process has in the Lease. Must differ between processes.
+    /// The holder identity of this process in the Lease. It must be unique among processes.
     pub identity: String,
-    /// For how long a holder that does not renew keeps the Lease.
+    /// How long a leader keeps the Lease without renewing it.
     pub lease_duration: Duration,
     /// The name of the Lease.
     pub lease_name: String,
-    /// The way by which each controller works as a ServiceAccount of its own; if absent, all of
-    /// them are the user of the client.
+    /// The client through which each controller authenticates as its own ServiceAccount. If absent,
+    /// all controllers act as the user of the main client.
     pub accounts_by: Option<AnonymousClient>,
-    /// What is published as `kube-root-ca.crt` in every namespace; nothing if absent.
+    /// The CA bundle to publish as `kube-root-ca.crt` in every namespace. If absent, nothing is
+    /// published.
     pub root_ca_pem: Option<String>,
-    /// What signs the tokens in Secrets; nothing fills them if absent.
+    /// The key that signs the tokens in ServiceAccount token Secrets. If absent, these Secrets are
+    /// not populated.
     pub token_key: Option<SigningKey>,
-    /// What signs certificates, by signer; nothing signs for the others.
+    /// The CA for each certificate signer name. Requests for other signers are not signed.
     pub signers: Signers,
     /// How long a generated token Secret may be unused before it is marked invalid.
     pub legacy_token_period: Duration,
-    /// How many endpoints an EndpointSlice of pods holds.
+    /// The maximum number of pod endpoints in an EndpointSlice.
     pub slice_endpoints_max: usize,
-    /// Where nodes get their ranges of pod addresses from.
+    /// The ranges from which nodes get their pod address ranges.
     pub node_ranges: NodeRangeSettings,
-    /// Where Services of type LoadBalancer get their addresses from: a range for each IP family.
+    /// The address ranges for Services of type LoadBalancer, one per IP family.
     pub load_balancer_ranges: Vec<IpRange>,
-    /// How volumes are provisioned and detached.
+    /// The settings for provisioning and detaching volumes.
     pub volumes: VolumeSettings,
-    /// How the horizontal autoscaler works.
+    /// The settings of the horizontal pod autoscaler.
     pub autoscaler: AutoscalerSettings,
-    /// How many finished pods are kept in all namespaces together; 0 for all of them.
+    /// The maximum number of finished pods to keep across all namespaces. 0 keeps all of them.
     pub finished_pods_max: usize,
-    /// When a node counts as lost, and how fast lost nodes lose their pods.
+    /// The settings for detecting lost nodes and evicting their pods.
     pub node_lifecycle: NodeLifecycleSettings,
-    /// Where the controllers report whether they work.
+    /// The registry to which the controllers report their health.
     pub health: Health,
 }
 
@@ -100,11 +104,11 @@ impl Default for Options {
 }
 
 impl Options {
-    /// Switches controllers as kube-controller-manager's `--controllers` does: `*` is all that are
-    /// on by default, a name is this one, `-name` is not this one; what is named wins over `*`.
+    /// Selects controllers like kube-controller-manager's `--controllers`: `*` enables all default
+    /// controllers, `name` enables one, and `-name` disables one. An explicit name takes precedence
+    /// over `*`.
     ///
-    /// # Errors
-    /// A name that is not known.
+    /// # Errors Fails if a name is unknown.
     pub fn select(&mut self, words: &[impl AsRef<str>]) -> Result<(), names::UnknownController> {
         self.controllers = names::select(&words.iter().map(AsRef::as_ref).collect::<Vec<_>>())?;
         Ok(())

@@ -1,4 +1,5 @@
-//! Every controller, one row each. A controller asks its [`Context`] for the kinds that it watches.
+//! The table of all controllers. Each controller gets the informers that it needs from its
+//! [`Context`].
 
 use controller_runtime::context::Context;
 use futures::future::BoxFuture;
@@ -9,15 +10,16 @@ use crate::{
     storage,
 };
 
-/// A row of [`CONTROLLERS`].
+/// An entry of [`CONTROLLERS`].
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Controller {
-    /// Its name on the command line and in the log: the one that Kubernetes has for it.
+    /// The controller's name on the command line and in the log. It is the name that Kubernetes
+    /// uses.
     pub(crate) name: &'static str,
-    /// The ServiceAccount in `kube-system` that has the rights it needs. None for what is the work
-    /// of kube-controller-manager's own user.
+    /// The ServiceAccount in `kube-system` that has the controller's permissions, or `None` if the
+    /// controller acts as kube-controller-manager's own user.
     pub(crate) account: Option<&'static str>,
-    /// Works until the context's shutdown.
+    /// Runs the controller until the context shuts down.
     pub(crate) run: fn(Context, &Options) -> BoxFuture<'static, ()>,
 }
 

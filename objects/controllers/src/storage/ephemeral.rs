@@ -1,6 +1,6 @@
-//! Ephemeral volumes: each gets a claim that belongs to its pod and is deleted with it.
+//! Creates a claim for each ephemeral volume. The claim is owned by the pod and is deleted with it.
 //!
-//! Invariant: a claim of the same name that does not belong to the pod is never taken over.
+//! Invariant: a claim of the same name that does not belong to the pod is never adopted.
 
 use std::sync::Arc;
 
@@ -25,7 +25,7 @@ use kube::Client;
 
 use super::pod_claims::{claim_key, claim_names, volumes_of};
 
-/// Runs until shutdown.
+/// Runs the ephemeral volume controller until shutdown.
 pub async fn run(context: Context) {
     let pods = context.informer::<Pod>();
     let controller = Arc::new(EphemeralVolumes {

@@ -1,6 +1,6 @@
-//! Claims that ask for more than they have are handed to the resizer of their CSI driver.
+//! Hands claims that request more than their current capacity to the resizer of their CSI driver.
 //!
-//! *Source*: kube-controller-manager 1.37, which has no built-in plugin left that expands volumes.
+//! *Source*: kube-controller-manager 1.37, which has no in-tree plugin left that expands volumes.
 
 use std::sync::Arc;
 
@@ -21,7 +21,7 @@ use super::migration::MigratedVolume;
 
 const RESIZER: &str = "volume.kubernetes.io/storage-resizer";
 
-/// Runs until shutdown.
+/// Runs the volume expansion controller until shutdown.
 pub async fn run(context: Context) {
     let expander = Arc::new(VolumeExpander {
         client: context.client.clone(),
@@ -68,7 +68,8 @@ impl VolumeExpander {
             Some(MigratedVolume { plugin, driver, .. }) => {
                 let mut marked = PersistentVolumeClaim::clone(&claim);
                 marked.annotations_mut().insert(RESIZER.into(), driver.into());
-                // The account may write only the status, which carries annotations too.
+                // The controller's service account may write only the status subresource, which
+                // also updates annotations.
                 update_status(&self.client, &marked).await?;
                 format!(
                     "CSI migration enabled for {plugin}; waiting for external resizer to expand \

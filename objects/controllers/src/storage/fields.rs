@@ -8,13 +8,15 @@ use k8s_openapi::apimachinery::pkg::api::resource;
 use kube::ResourceExt;
 use values::quantity::Quantity;
 
-/// On a volume whose file system is still to be expanded: the size of that file system.
+/// The annotation on a volume whose file system has yet to be expanded. Its value is the current
+/// size of the file system.
 pub(super) const SIZE_BEFORE_RESIZE: &str = "volume.alpha.kubernetes.io/pre-resize-capacity";
-/// The older way to name a class. It wins over the field.
+/// The legacy annotation for the storage class. It takes precedence over `storageClassName`.
 const CLASS: &str = "volume.beta.kubernetes.io/storage-class";
 
 pub(super) trait ClaimFields {
-    /// None if the claim leaves the choice to the default class; empty if it wants no class.
+    /// Returns the claim's storage class: `None` if the default class applies, or an empty string
+    /// if the claim wants no class.
     fn class(&self) -> Option<&str>;
     fn volume_key(&self) -> Option<ObjectKey>;
     fn phase(&self) -> &str;
@@ -52,9 +54,9 @@ pub(super) trait VolumeFields {
     fn size(&self) -> Quantity;
     fn access_modes(&self) -> &[String];
     fn reclaim_policy(&self) -> &str;
-    /// The claim that the volume is reserved for or bound to.
+    /// Returns the key of the claim that the volume is reserved for or bound to.
     fn claim_key(&self) -> Option<ObjectKey>;
-    /// None while the volume is only reserved for a name.
+    /// Returns the UID of the bound claim, or `None` while the volume is at most reserved by name.
     fn claim_uid(&self) -> Option<&str>;
 
     fn is_bound_to(&self, claim: &PersistentVolumeClaim) -> bool {

@@ -3,7 +3,7 @@
 use k8s_openapi::api::core::v1::PersistentVolume;
 use kube::ResourceExt;
 
-/// The CSI driver that replaces a built-in plugin.
+/// Returns the CSI driver that replaces an in-tree plugin.
 pub(super) fn driver_for(plugin: &str) -> Option<&'static str> {
     Some(match plugin.strip_prefix("kubernetes.io/")? {
         "aws-ebs" => "ebs.csi.aws.com",
@@ -17,11 +17,11 @@ pub(super) fn driver_for(plugin: &str) -> Option<&'static str> {
     })
 }
 
-/// A volume of a replaced plugin.
+/// A volume of an in-tree plugin that a CSI driver has replaced.
 pub(super) struct MigratedVolume {
     pub(super) plugin: String,
     pub(super) driver: &'static str,
-    /// The driver's name for the disk; none for file shares, which are not attached.
+    /// The CSI volume handle, or `None` for file shares, which are not attached.
     pub(super) handle: Option<String>,
 }
 
@@ -44,7 +44,8 @@ impl MigratedVolume {
     }
 }
 
-/// A disk whose label lists several zones belongs to their region.
+/// Returns the CSI volume handle of a GCE disk. A disk whose label lists several zones is a
+/// regional disk.
 fn gce_handle(volume: &PersistentVolume, disk: &str) -> Option<String> {
     let labels = ["failure-domain.beta.kubernetes.io/zone", "topology.kubernetes.io/zone"];
     let zones = labels.iter().find_map(|key| volume.labels().get(*key).filter(|it| !it.is_empty()));

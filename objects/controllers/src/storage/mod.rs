@@ -1,4 +1,4 @@
-//! Volumes and claims: bound, attached, expanded and protected.
+//! The controllers that bind, attach, expand and protect volumes and claims.
 
 pub mod attachment;
 pub mod binder;
@@ -15,9 +15,9 @@ use std::time::Duration;
 /// The flags of kube-controller-manager that are about volumes.
 #[derive(Debug, Clone)]
 pub struct VolumeSettings {
-    /// How often a claim that waits repeats its event, and a failed recycling is tried again.
+    /// The interval at which a pending claim repeats its event and a failed recycling is retried.
     pub retry_period: Duration,
-    /// Whether provisioners are asked for volumes.
+    /// Whether dynamic provisioning is enabled.
     pub provisions: bool,
     /// Whether a volume is detached from a lost node that has not unmounted it for six minutes.
     pub forces_detach: bool,

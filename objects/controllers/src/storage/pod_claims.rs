@@ -1,4 +1,4 @@
-//! Which claims a pod names, and whether it still needs them.
+//! Finds the claims that a pod references, and whether the pod still needs them.
 
 use controller_runtime::key::ObjectKey;
 use controller_runtime::objects::ownership::is_being_deleted;
@@ -10,7 +10,7 @@ pub(super) fn volumes_of(pod: &Pod) -> &[Volume] {
     pod.spec.as_ref().and_then(|spec| spec.volumes.as_deref()).unwrap_or_default()
 }
 
-/// The claim behind one of the pod's volumes.
+/// Returns the key of the claim that backs a volume of the pod.
 pub(super) fn claim_key(pod: &Pod, volume: &Volume) -> Option<ObjectKey> {
     let name = match (&volume.persistent_volume_claim, &volume.ephemeral) {
         (Some(claim), _) => claim.claim_name.clone(),
@@ -20,12 +20,12 @@ pub(super) fn claim_key(pod: &Pod, volume: &Volume) -> Option<ObjectKey> {
     Some(ObjectKey::new(pod.namespace().unwrap_or_default(), name))
 }
 
-/// The pod's claims as `namespace/name`, for lookups.
+/// Returns the pod's claims as `namespace/name`, for lookups.
 pub(super) fn claim_names(pod: &Pod) -> Vec<String> {
     volumes_of(pod).iter().filter_map(|volume| Some(claim_key(pod, volume)?.to_string())).collect()
 }
 
-/// Whether none of the pod's containers runs or will run.
+/// Returns whether none of the pod's containers is running or will run.
 pub(super) fn has_stopped(pod: &Pod) -> bool {
     pods::is_finished(pod) || (is_being_deleted(&pod.metadata) && !runs(pod))
 }
@@ -40,7 +40,8 @@ fn runs(pod: &Pod) -> bool {
     lists.into_iter().flatten().flatten().any(may_run)
 }
 
-/// A container without a state may run: only what is said to wait or to have ended does not.
+/// Returns true unless the container is reported as waiting or terminated. A container without a
+/// state may be running.
 fn may_run(container: &ContainerStatus) -> bool {
     container.state.as_ref().is_none_or(|s| s.terminated.is_none() && s.waiting.is_none())
 }

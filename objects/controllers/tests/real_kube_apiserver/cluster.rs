@@ -1,4 +1,4 @@
-//! A real etcd and kube-apiserver for the time of a test.
+//! Runs etcd and kube-apiserver for the duration of a test.
 
 use std::path::Path;
 use std::process::Command;
@@ -8,7 +8,7 @@ use k8s_openapi::api::core::v1::Namespace;
 use kube::{Api, Client, Config};
 use programs::Process;
 
-/// The processes; they end with this value, the API server first.
+/// The etcd and kube-apiserver processes. Dropping this value stops them, the API server first.
 pub(crate) struct Cluster {
     _api: Process,
     _etcd: Process,
@@ -19,7 +19,7 @@ pub(crate) struct Cluster {
 const TOKEN: &str = "scenario-token";
 
 impl Cluster {
-    /// Starts both; does not wait.
+    /// Starts etcd and kube-apiserver without waiting for them to be ready.
     pub(crate) fn start(peers: &Path) -> Self {
         let folder = tempfile::tempdir().expect("a temporary folder");
         let ports = programs::free_ports(3).expect("free ports");
@@ -62,18 +62,19 @@ impl Cluster {
         Self { _api: api, _etcd: etcd, folder, port }
     }
 
-    /// A new client, whether the server answers or not.
+    /// Returns a new client without waiting for the server.
     pub(crate) fn client(&self) -> Client {
         let url = format!("https://127.0.0.1:{}", self.port).parse().expect("an address");
         let mut config = Config::new(url);
         config.accept_invalid_certs = true;
         config.auth_info.token = Some(TOKEN.to_owned().into());
-        // A refused eviction is an answer, which a test must see.
+        // Disable retries, because tests must see the 429 response to a rejected eviction.
         config.default_retry = false;
         Client::try_from(config).expect("a client")
     }
 
-    /// A client, once the server answers and its own namespaces are there.
+    /// Waits until the server responds and has created the `default` namespace, then returns a
+    /// client.
     pub(crate) async fn ready(&self) -> Client {
         let client = self.client();
         let begin = Instant::now();
@@ -90,7 +91,7 @@ impl Cluster {
     }
 }
 
-/// A key for service account tokens, made by openssl; its path.
+/// Generates a key for service account tokens with openssl, and returns its path.
 fn rsa_key(path: &str) -> String {
     let made = Command::new("openssl").args(["genrsa", "-out", path]).output();
     assert!(made.is_ok_and(|output| output.status.success()), "openssl makes a key");

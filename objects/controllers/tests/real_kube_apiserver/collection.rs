@@ -1,4 +1,4 @@
-//! Garbage collection and the end of namespaces.
+//! Scenarios for garbage collection and namespace deletion.
 
 use k8s_openapi::api::apps::v1::{Deployment, ReplicaSet};
 use k8s_openapi::api::core::v1::{ConfigMap, Event, Namespace, Pod};

@@ -1,4 +1,4 @@
-//! Controllers that end without warning, and begin again with nothing but the objects.
+//! Tests controllers that crash and restart with no state other than the API objects.
 
 use controller_runtime::objects::pods::is_active;
 use engram_controllers::{Options, run};
@@ -9,7 +9,7 @@ use tokio_util::sync::CancellationToken;
 
 use crate::world::{World, image, serving};
 
-/// Controllers with a runtime of their own, so that they can be cut off in the middle of anything.
+/// Controllers on their own runtime, so that a test can stop them abruptly at any point.
 struct ControllerProcess(Runtime);
 
 impl ControllerProcess {
@@ -28,10 +28,11 @@ impl ControllerProcess {
     }
 }
 
-/// Needs to be the only one who runs controllers.
+/// Crashes the controllers repeatedly during rollouts, and checks the replica bounds. No other
+/// controllers may run at the same time.
 pub(crate) async fn crashes_in_a_rollout_double_and_lose_nothing(
     world: World,
-    // Each life has connections of its own.
+    // Creates new connections for each restart of the controllers.
     connect: impl Fn() -> Client,
 ) {
     let mut life = ControllerProcess::begin(&connect());

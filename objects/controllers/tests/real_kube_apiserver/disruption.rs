@@ -1,4 +1,4 @@
-//! PodDisruptionBudgets, and the evictions that go by them.
+//! Scenarios for PodDisruptionBudgets and the evictions that they limit.
 
 use controller_runtime::objects::pods::is_active;
 use k8s_openapi::api::batch::v1::Job;
@@ -22,7 +22,8 @@ async fn status(world: &World) -> PodDisruptionBudgetStatus {
     world.get::<PodDisruptionBudget>("guard").await.status.unwrap_or_default()
 }
 
-/// Expected, desired and present pods, and how many may go.
+/// Returns the budget's counts of expected pods, desired healthy pods, current healthy pods and
+/// allowed disruptions.
 async fn counts(world: &World) -> [i32; 4] {
     let status = status(world).await;
     [

@@ -1,4 +1,4 @@
-//! Jobs to their end: what counts, what is tried again, what stops them, and what is left.
+//! Scenarios for Jobs: completions, retries, failure policies and cleanup.
 
 use k8s_openapi::api::batch::v1::{Job, JobStatus};
 use k8s_openapi::api::core::v1::{Namespace, Pod};
@@ -8,7 +8,7 @@ use serde_json::{Value, json};
 
 use crate::world::World;
 
-/// A Job of one container that runs a script.
+/// Builds a Job with one container that runs a script.
 pub(crate) fn job(name: &str, script: &str, spec: Value) -> Value {
     let command = json!(["sh", "-c", script]);
     let containers = json!([{"name": "demo", "image": "demo:1", "command": command}]);
@@ -21,7 +21,7 @@ pub(crate) fn job(name: &str, script: &str, spec: Value) -> Value {
     job
 }
 
-/// The reason of a condition that holds.
+/// Returns the reason of the Job's condition of this type, if the condition is true.
 pub(crate) fn condition(job: &Job, type_: &str) -> Option<String> {
     let conditions = job.status.as_ref()?.conditions.clone()?;
     conditions.into_iter().find(|c| c.type_ == type_ && c.status == "True")?.reason
@@ -31,7 +31,7 @@ async fn status(world: &World, name: &str) -> JobStatus {
     world.get::<Job>(name).await.status.unwrap_or_default()
 }
 
-/// Waits for the Job's end; gives the reason.
+/// Waits until the Job has the given terminal condition, and returns the condition's reason.
 async fn ended(world: &World, name: &str, how: &str) -> String {
     world.until(how, || async { condition(&world.get::<Job>(name).await, how).is_some() }).await;
     condition(&world.get::<Job>(name).await, how).expect("it was there")

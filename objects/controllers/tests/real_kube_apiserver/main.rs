@@ -1,8 +1,8 @@
-//! The controllers against the real etcd and kube-apiserver 1.37.0: what is declared comes true, at
-//! no moment with fewer replicas than allowed, and what is deleted goes as asked.
+//! Tests the controllers against etcd and kube-apiserver 1.37.0: the cluster reaches the declared
+//! state, replicas never drop below the allowed minimum, and deletions follow the requested policy.
 //!
-//! One cluster and one set of controllers for all scenarios, each in a namespace of its own, all at
-//! the same time.
+//! All scenarios share one cluster and one set of controllers. They run concurrently, each in its
+//! own namespace.
 
 mod cluster;
 mod collection;
@@ -79,7 +79,8 @@ const ROOT_CA: &str = "a certificate";
 #[ignore = "needs etcd, kubernetes"]
 fn what_is_declared_comes_true_on_the_real_kube_apiserver() {
     let peers = programs::peers_with(&["etcd", "kube-apiserver"]);
-    // Started from this thread, which lives as long as the processes are to.
+    // The processes are tied to the thread that starts them, so start them from this thread, which
+    // outlives the test's work.
     let cluster = Cluster::start(&peers);
     let runtime = tokio::runtime::Builder::new_multi_thread()
         .worker_threads(2)

@@ -51,7 +51,7 @@ pub(crate) async fn a_claim_stays_until_the_last_pod_that_uses_it_is_gone(world:
     claim(&world, "data", None).await;
     let volume = json!({"name": "data", "persistentVolumeClaim": {"claimName": "data"}});
     for name in ["one", "two"] {
-        // Placed by hand: no volume will ever be bound to the claim.
+        // Set the node directly, because no volume will ever be bound to the claim.
         let spec = json!({"nodeName": "node-1", "volumes": [volume],
             "containers": [{"name": "c", "image": "demo"}]});
         world.create_object::<Pod>(json!({"metadata": {"name": name}, "spec": spec})).await;
@@ -61,7 +61,8 @@ pub(crate) async fn a_claim_stays_until_the_last_pod_that_uses_it_is_gone(world:
     claims.delete("data", &params).await.expect("it is there");
     pods.delete("one", &params).await.expect("it is there");
     world.until("one pod goes", || async { world.list::<Pod>().await.len() == 1 }).await;
-    // The controller has looked at the claim since: it gives a finalizer to another one.
+    // Once the controller has restored the finalizer of a later claim, it has also processed the
+    // pod deletion.
     claim(&world, "later", None).await;
     claims.patch("later", &PatchParams::default(), &no_finalizers()).await.expect("patched");
     world
@@ -117,7 +118,8 @@ pub(crate) async fn an_attributes_class_stays_while_a_claim_names_it(world: Worl
     let class = serde_json::from_value(class).expect("a class");
     classes.create(&PostParams::default(), &class).await.expect("it is accepted");
     claim(&world, "data", Some(&name)).await;
-    // The controller knows the claim once it has written to it.
+    // The controller's informer is known to have the claim once the controller has restored its
+    // finalizer.
     let claims = world.api::<PersistentVolumeClaim>();
     claims.patch("data", &PatchParams::default(), &no_finalizers()).await.expect("patched");
     world

@@ -78,7 +78,7 @@ pub(crate) async fn a_rolling_update_keeps_its_promise_and_is_undone(world: Worl
     assert_eq!(revision(&world.get::<Deployment>("web").await), "2");
     let before: BTreeSet<_> = world.replica_sets().await.iter().map(|s| s.name_any()).collect();
 
-    // What `kubectl rollout undo` patches: the template of the old set.
+    // Restore the template of the old ReplicaSet, as `kubectl rollout undo` does.
     world.set_image("demo:1").await;
     world.rolled_out().await;
     assert!(world.active_pods().await.iter().all(|pod| image(pod) == "demo:1"));
@@ -180,7 +180,7 @@ pub(crate) async fn pods_are_adopted_and_released_by_their_labels(world: World) 
 pub(crate) async fn a_refused_template_is_told_in_the_conditions(world: World) {
     let quota = json!({"metadata": {"name": "none"}, "spec": {"hard": {"pods": "0"}}});
     world.create_object::<k8s_openapi::api::core::v1::ResourceQuota>(quota).await;
-    // Without the quota's controller its status is ours to set.
+    // Set the quota's status directly instead of relying on the quota controller.
     let status = json!({"status": {"hard": {"pods": "0"}, "used": {"pods": "0"}}});
     let params = kube::api::PatchParams::default();
     let api = world.api::<k8s_openapi::api::core::v1::ResourceQuota>();

@@ -1,4 +1,4 @@
-//! CronJobs, Services and what a namespace begins with.
+//! Scenarios for CronJobs, Services and the default objects of a new namespace.
 
 use k8s_openapi::api::batch::v1::{CronJob, Job};
 use k8s_openapi::api::core::v1::{ConfigMap, Endpoints, Pod, Service, ServiceAccount};

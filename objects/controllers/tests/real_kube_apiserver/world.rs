@@ -1,4 +1,4 @@
-//! What a scenario sees: its namespace, and conditions that are waited for.
+//! The test environment of a scenario: its namespace, and helpers that wait for conditions.
 
 use std::fmt::Debug;
 use std::sync::Arc;
@@ -17,7 +17,7 @@ use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
 use tokio_util::sync::CancellationToken;
 
-/// A kind that scenarios use.
+/// A namespaced Kubernetes kind that scenarios can use.
 pub(crate) trait Kind:
     Resource<DynamicType = (), Scope = NamespaceResourceScope>
     + Clone
@@ -42,16 +42,16 @@ impl<K> Kind for K where
 {
 }
 
-/// A scenario's own namespace.
+/// A client and the namespace that belongs to one scenario.
 #[derive(Clone)]
 pub(crate) struct World {
     pub(crate) client: Client,
     pub(crate) namespace: String,
 }
 
-/// A condition that does not come true in this time fails its scenario.
+/// The time within which a condition must become true, or else its scenario fails.
 const PATIENCE: Duration = Duration::from_secs(30);
-/// How often it is looked at.
+/// The interval at which a condition is polled.
 pub(crate) const LOOK: Duration = Duration::from_millis(50);
 
 impl World {
@@ -99,7 +99,7 @@ impl World {
         self.list().await
     }
 
-    /// Waits until `holds`; fails with `what` if it does not.
+    /// Waits until `holds` returns true. On timeout, panics with `what` in the message.
     pub(crate) async fn until<F, R>(&self, what: &str, holds: F)
     where
         F: Fn() -> R,
@@ -137,7 +137,7 @@ impl World {
         self.patch::<Deployment>("web", patch).await;
     }
 
-    /// Waits until all replicas are of the present template and available, as `kubectl rollout
+    /// Waits until all replicas have the current template and are available, as `kubectl rollout
     /// status` does.
     pub(crate) async fn rolled_out(&self) {
         self.until("the rollout's end", || async {
@@ -153,8 +153,8 @@ impl World {
         .await;
     }
 
-    /// Watches the namespace's pods and keeps what `judge` says of each state, until the answer is
-    /// asked for.
+    /// Watches the namespace's pods, calls `judge` on each state, and collects the violations that
+    /// it returns until the watch is stopped.
     pub(crate) fn watch_pods<F>(&self, judge: F) -> PodWatch
     where
         F: Fn(&[Pod]) -> Option<String> + Send + 'static,
@@ -188,7 +188,7 @@ pub(crate) struct PodWatch {
 }
 
 impl PodWatch {
-    /// Ends the watch and fails on the first complaint.
+    /// Stops the watch, and panics if it found any violation.
     pub(crate) async fn must_be_content(self) {
         self.stop.cancel();
         self.task.await.expect("the watch ends");
@@ -197,12 +197,12 @@ impl PodWatch {
     }
 }
 
-/// Pods that serve and are not on their way out.
+/// Returns the number of pods that are ready and not terminating.
 pub(crate) fn serving(pods: &[Pod]) -> usize {
     pods.iter().filter(|pod| is_ready(pod) && is_active(pod)).count()
 }
 
-/// The image of the pod's container.
+/// Returns the image of the pod's first container.
 pub(crate) fn image(pod: &Pod) -> String {
     let containers = pod.spec.as_ref().map(|s| s.containers.clone()).unwrap_or_default();
     containers.first().and_then(|c| c.image.clone()).unwrap_or_default()

@@ -8,7 +8,8 @@ use crate::Certificate;
 use crate::names::AlternativeName;
 
 impl Certificate {
-    /// Whether an alternative name matches a DNS name or an IP address.
+    /// Returns whether a subject alternative name matches the host, which is a DNS name or an IP
+    /// address.
     #[must_use]
     pub fn is_valid_for(&self, host: &str) -> bool {
         let bare = host.strip_prefix('[').and_then(|it| it.strip_suffix(']')).unwrap_or(host);
@@ -21,7 +22,8 @@ impl Certificate {
     }
 }
 
-/// A wildcard stands for exactly one whole label, the first. Unusual names match only themselves.
+/// Matches a host against a DNS pattern. A wildcard stands for exactly the first label. Names that
+/// are not valid host names must match literally.
 fn matches_host(pattern: &str, host: &str) -> bool {
     let relative = host.strip_suffix('.').unwrap_or(host);
     let parent = pattern.strip_prefix("*.");

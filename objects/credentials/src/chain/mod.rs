@@ -1,9 +1,10 @@
-//! Verifies certificate chains, for every port and every client of Engram (ADR 23).
+//! Verifies certificate chains for all of Engram's TLS listeners and clients (ADR 23).
 //!
-//! Invariants: a chain that Go's `crypto/x509` rejects is rejected; a chain with an unreadable
-//! certificate is rejected; the work for one chain is bounded. `tests/chains` compares with Go.
+//! Invariants: a chain that Go's `crypto/x509` rejects is rejected; a chain with an unparsable
+//! certificate is rejected; the work for one chain is bounded. `tests/chains` compares the results
+//! with Go.
 //!
-//! Must not know: TLS, revocation, and what a verified owner may do.
+//! Must not know: TLS, revocation, and what a verified subject may do.
 
 mod hosts;
 mod policies;
@@ -18,12 +19,13 @@ use rustls::{CertificateError, DistinguishedName, OtherError};
 
 use crate::{Certificate, pem};
 
-/// How many possible issuers are tried for one chain. This also limits its length. *Source*: Go.
+/// The maximum number of candidate issuers tried for one chain. This also limits the chain's
+/// length. *Source*: Go.
 const ISSUERS_TRIED_MAX: usize = 100;
-/// How often a name is compared with a constraint, or a policy is looked up, for one chain.
+/// The maximum number of name constraint comparisons and policy lookups for one chain.
 const COMPARISONS_MAX: usize = 250_000;
 
-/// 2.5.29.37.0
+/// The OID `anyExtendedKeyUsage`, 2.5.29.37.0.
 const ANY_PURPOSE: &[u8] = &[0x55, 0x1d, 0x25, 0x00];
 
 /// The side of a TLS connection that presents the chain.
@@ -70,13 +72,13 @@ impl From<ChainError> for CertificateError {
 pub struct TrustedCertificates(Arc<[Certificate]>);
 
 impl TrustedCertificates {
-    /// Trusts those of the certificates that can be read.
+    /// Trusts the given certificates, skipping any that cannot be parsed.
     #[must_use]
     pub fn new(certificates: &[CertificateDer<'_>]) -> Self {
         Self(certificates.iter().filter_map(|der| Certificate::from_der(der)).collect())
     }
 
-    /// Trusts those certificates of an operator's file that can be read, and warns of the others.
+    /// Trusts the certificates of a CA file, and logs a warning if some cannot be parsed.
     #[must_use]
     pub fn of_file(path: &Path, certificates: &[CertificateDer<'_>]) -> Self {
         let trusted = Self::new(certificates);
@@ -96,13 +98,14 @@ impl TrustedCertificates {
         SYSTEM.clone()
     }
 
-    /// Whether nothing is trusted.
+    /// Returns whether no certificate is trusted.
     #[must_use]
     pub fn is_empty(&self) -> bool {
         self.0.is_empty()
     }
 
-    /// Returns the subjects, from which a client chooses the certificate that it presents.
+    /// Returns the subjects of the CAs, which a client uses to choose the certificate that it
+    /// presents.
     pub fn subjects(&self) -> impl Iterator<Item = DistinguishedName> {
         self.0.iter().map(|ca| ca.raw_subject.clone().into())
     }
@@ -118,10 +121,10 @@ impl TrustedCertificates {
         self.0.iter().map(|ca| pem::encode("CERTIFICATE", &ca.der)).collect()
     }
 
-    /// Verifies a leaf, and returns its content. `intermediates` may have any order, and may hold
-    /// certificates that are not needed. A leaf that is itself trusted needs no issuer.
+    /// Verifies a leaf certificate, and returns it parsed. `intermediates` may be in any order, and
+    /// may include certificates that are not needed. A leaf that is itself trusted needs no issuer.
     ///
-    /// *Errors*: the first reason that was found, or else `UnknownIssuer`.
+    /// *Errors*: the first failure that was found, or else `UnknownIssuer`.
     pub fn verify(
         &self,
         leaf: &CertificateDer<'_>,
@@ -168,7 +171,8 @@ struct PathSearch<'a> {
 }
 
 impl<'a> PathSearch<'a> {
-    /// Whether a path that starts with the leaf can be completed to a valid one.
+    /// Extends a path that starts with the leaf. Returns whether it could be completed to a valid
+    /// chain.
     fn extend(&mut self, path: &mut Vec<&'a Certificate>) -> bool {
         let child = *path.last().expect("a path has its leaf");
         for (is_root, issuer) in self.possible_issuers(child) {
@@ -245,7 +249,8 @@ impl<'a> PathSearch<'a> {
     }
 }
 
-/// Checks what holds for every certificate of a path, the trusted one included.
+/// Checks the rules that apply to every certificate of a path, including the root: the validity
+/// period and critical extensions.
 fn check_usable(certificate: &Certificate, now: UnixTime) -> Result<(), CertificateError> {
     let time = |seconds: i64| {
         UnixTime::since_unix_epoch(Duration::from_secs(seconds.try_into().unwrap_or(0)))
@@ -263,13 +268,15 @@ fn check_usable(certificate: &Certificate, now: UnixTime) -> Result<(), Certific
     }
 }
 
-/// A certificate of version 1 or 2 cannot say that it is a CA. It signs only if the operator has
-/// listed it as trusted; otherwise every user's certificate of version 1 would be a CA.
+/// Returns whether a certificate may act as an issuer. A certificate of version 1 or 2 cannot
+/// declare itself a CA, so it may sign only if the operator has listed it as trusted. Otherwise
+/// every user's version 1 certificate would be a CA.
 fn may_sign(issuer: &Certificate, is_root: bool) -> bool {
     (issuer.is_ca || (is_root && issuer.version < 3)) && !issuer.extensions.forbids_signing
 }
 
-/// Detects a loop, which cross-signed CAs can form from different certificates.
+/// Returns whether two certificates have the same subject, key and names. This detects loops, which
+/// cross-signed CAs can form from different certificates.
 fn is_same_owner(one: &Certificate, other: &Certificate) -> bool {
     one.raw_subject == other.raw_subject
         && one.key == other.key

@@ -1,4 +1,5 @@
-//! Certificate policies. They matter only if a CA requires that the chain has one.
+//! Validates certificate policies. They matter only if a CA requires an explicit policy for the
+//! chain.
 //!
 //! *Source*: RFC 5280, section 6.1. Engram accepts any policy, so it keeps only the lowest level of
 //! the RFC's tree: the set of policies that the next certificate may continue.
@@ -8,7 +9,7 @@ use std::collections::BTreeSet;
 use crate::Certificate;
 use crate::extensions::policies::Policies;
 
-/// 2.5.29.32.0
+/// The OID `anyPolicy`, 2.5.29.32.0.
 const ANY_POLICY: &[u8] = &[0x55, 0x1d, 0x20, 0x00];
 
 /// Returns an upper bound for the lookups of [`are_satisfied`].
@@ -49,7 +50,7 @@ pub(super) fn are_satisfied(path: &[&Certificate]) -> bool {
     !is_required || !continued(&expected, policies, any_policy > 0).is_empty()
 }
 
-/// Returns the policies that a certificate continues.
+/// Returns the expected policies that remain valid after a certificate.
 fn continued<'a>(
     expected: &BTreeSet<&'a [u8]>,
     policies: &'a Policies,

@@ -16,7 +16,7 @@ const EXCLUDED: u8 = 0xa1;
 pub(crate) struct NameConstraints {
     permitted: Vec<Subtree>,
     excluded: Vec<Subtree>,
-    /// Whether a constraint is for a type of name that is not checked.
+    /// Whether any constraint applies to a type of name that this module does not check.
     pub(crate) has_unknown_types: bool,
 }
 
@@ -25,9 +25,9 @@ enum Subtree {
     /// A mailbox or a domain.
     Email(String),
     Dns(String),
-    /// The domain of the host.
+    /// The domain of a URI's host.
     Uri(String),
-    /// The address, followed by the mask.
+    /// An IP address followed by its network mask.
     Ip(Vec<u8>),
 }
 
@@ -45,12 +45,13 @@ impl NameConstraints {
         (count > 0).then_some(NameConstraints { permitted, excluded, has_unknown_types })
     }
 
-    /// Returns how many comparisons one name takes; at least one.
+    /// Returns the number of comparisons needed to check one name, at least 1.
     pub(crate) fn count(&self) -> usize {
         (self.permitted.len() + self.excluded.len()).max(1)
     }
 
-    /// A name must be in no excluded subtree, and in a permitted one if its type has any.
+    /// Returns whether the constraints allow a name. The name must be in no excluded subtree, and
+    /// in a permitted subtree if there are any for its type.
     pub(crate) fn allows(&self, name: &AlternativeName) -> bool {
         let Some(domain) = comparable_domain(name) else { return false };
         let mut permitted = self.permitted.iter().filter_map(|it| it.holds(name, domain, false));
@@ -81,7 +82,7 @@ fn read_subtrees(list: &[Element<'_>]) -> Option<Vec<Subtree>> {
     Some(subtrees)
 }
 
-/// A leading dot means that only subdomains match.
+/// Returns whether the text is a domain with a leading dot, which matches only subdomains.
 fn is_parent_domain(text: &str) -> bool {
     text.strip_prefix('.').is_some_and(|rest| !rest.is_empty() && is_domain(rest))
 }
@@ -102,7 +103,8 @@ fn comparable_domain(name: &AlternativeName) -> Option<&str> {
         AlternativeName::Uri(uri) => uri_host(uri).filter(|host| {
             !host.is_empty() && !host.starts_with('[') && host.parse::<IpAddr>().is_err()
         })?,
-        // An IPv4 address in the form of IPv6 matches IPv4 hosts, but no IPv4 constraint.
+        // Reject an IPv4-mapped IPv6 address: it would match IPv4 hosts but bypass IPv4
+        // constraints.
         AlternativeName::Ip(_) => {
             return name.ip().filter(|ip| *ip == ip.to_canonical()).map(|_| "");
         }
@@ -120,8 +122,8 @@ fn split_mailbox(address: &str) -> Option<(&str, &str)> {
 }
 
 impl Subtree {
-    /// Whether the subtree holds a name; `None` if the name has another type. With `partly`, a
-    /// wildcard is held if any host that it matches is.
+    /// Returns whether the subtree contains a name, or `None` if the name has another type. With
+    /// `partly`, a wildcard counts as contained if any host that it matches is contained.
     fn holds(&self, name: &AlternativeName, domain: &str, partly: bool) -> Option<bool> {
         Some(match (self, name) {
             (Subtree::Email(mailbox), AlternativeName::Email(address)) if mailbox.contains('@') => {
@@ -150,7 +152,7 @@ fn is_within(domain: &str, base: &str) -> bool {
     base.is_empty() || (is_whole_label && suffix.eq_ignore_ascii_case(base))
 }
 
-/// Whether the domain is a wildcard with the same parent as `base`.
+/// Returns whether the domain is a wildcard with the same parent domain as `base`.
 fn is_wildcard_beside(domain: &str, base: &str) -> bool {
     let parents = domain.split_once('.').zip(base.split_once('.'));
     domain.starts_with('*')

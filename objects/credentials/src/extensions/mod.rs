@@ -13,7 +13,7 @@ use self::policies::Policies;
 use crate::der::{self, Element};
 use crate::names::AlternativeName;
 
-/// 1.3.6.1.5.5.7.1.1
+/// The OID `authorityInfoAccess`, 1.3.6.1.5.5.7.1.1.
 const AUTHORITY_INFO_ACCESS: &[u8] = &[0x2b, 0x06, 0x01, 0x05, 0x05, 0x07, 0x01, 0x01];
 /// The bit `keyCertSign` in the first byte of the key usage.
 const SIGNS_CERTIFICATES: u8 = 0x04;
@@ -21,13 +21,13 @@ const SIGNS_CERTIFICATES: u8 = 0x04;
 /// The extensions of one certificate.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct Extensions {
-    /// `None` without basic constraints.
+    /// The CA flag of the basic constraints, or `None` without that extension.
     pub(crate) is_ca: Option<bool>,
     /// How many CAs may stand between this certificate and a leaf.
     pub(crate) path_length: Option<usize>,
-    /// Whether it lists key usages, and signing certificates is not among them.
+    /// Whether the certificate lists key usages that do not include certificate signing.
     pub(crate) forbids_signing: bool,
-    /// The identifiers of the extended key usages. An empty list allows all.
+    /// The OIDs of the extended key usages. An empty list allows all usages.
     pub(crate) purposes: Vec<Vec<u8>>,
     pub(crate) constraints: Option<NameConstraints>,
     pub(crate) policies: Policies,
@@ -51,7 +51,8 @@ impl Extensions {
             };
             let value = || Element::read(value.expect(der::OCTET_STRING)?);
             let is_understood = match kind.oid()? {
-                // The key identifiers and the addresses of the issuer must not be critical.
+                // The key identifier extensions and the authority information access extension must
+                // not be critical.
                 [0x55, 0x1d, 14 | 35] | AUTHORITY_INFO_ACCESS if is_critical => return None,
                 [0x55, 0x1d, 17] => {
                     names.iter().all(AlternativeName::is_well_formed).then_some(())?;
@@ -99,7 +100,7 @@ impl Extensions {
                 };
                 (self.is_ca, self.path_length) = (Some(is_ca), length);
             }
-            // The distribution points of revocation lists. Only full names are allowed.
+            // CRL distribution points. Only full names are allowed.
             31 => {
                 for point in members()? {
                     let fields = point.children(der::SEQUENCE)?;

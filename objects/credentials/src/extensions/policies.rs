@@ -4,11 +4,12 @@ use std::collections::BTreeSet;
 
 use crate::der::{self, Element};
 
-/// The policy extensions of one certificate. The numbers count the certificates that follow it.
+/// The policy extensions of one certificate. Each limit is a number of subsequent certificates in
+/// the chain.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct Policies {
     pub(crate) listed: BTreeSet<Vec<u8>>,
-    /// Pairs of a policy of the issuer and the subject's name for it.
+    /// The policy mappings: pairs of an issuer's policy and the subject's equivalent policy.
     pub(crate) mappings: Vec<(Vec<u8>, Vec<u8>)>,
     pub(crate) any_policy_allowed_for: Option<usize>,
     pub(crate) optional_for: Option<usize>,

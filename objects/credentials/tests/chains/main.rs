@@ -1,6 +1,7 @@
-//! Compares the verifier with Go's `crypto/x509` on the chains that the Go program here generates.
+//! Compares the verifier with Go's `crypto/x509` on the chains that the Go program in this
+//! directory generates.
 //!
-//! `CHAINS_SEED` and `CHAINS_COUNT` select other chains than the usual ones.
+//! `CHAINS_SEED` and `CHAINS_COUNT` override the default seed and number of chains.
 
 use std::collections::BTreeMap;
 use std::process::Command;
@@ -13,7 +14,7 @@ use rustls::client::danger::ServerCertVerifier as _;
 use rustls::pki_types::{CertificateDer, ServerName, UnixTime};
 use serde_json::Value;
 
-/// Whether Engram may reject a chain that Go accepts, for a reason that ADR 23 lists.
+/// Returns whether Engram may reject a chain that Go accepts, for a reason that ADR 23 lists.
 fn may_be_stricter(case: &Value, topics: &[&str]) -> bool {
     const MAPPED_IPV4: &str = "871000000000000000000000ffff";
     let has_mapped_address = texts(&case["chain"]).any(|hex| hex.contains(MAPPED_IPV4));
@@ -67,7 +68,8 @@ fn verify(case: &Value) -> Result<(), rustls::Error> {
 #[ignore = "needs go"]
 fn chains_are_accepted_and_rejected_as_by_go() {
     let (cases, mut differences) = (generate(), Vec::new());
-    // For each topic, how many chains that have no other were rejected and accepted.
+    // The numbers of rejected and accepted chains per topic, counting only chains with a single
+    // topic.
     let mut verdicts: BTreeMap<&str, [usize; 2]> = BTreeMap::new();
     for case in &cases {
         let (verdict, go_accepts) = (verify(case), case["error"] == "");

@@ -1,4 +1,4 @@
-//! Writes allocations and reservations into a pod's ResourceClaims, and takes them back.
+//! Writes allocations and reservations into a pod's ResourceClaims, and reverts them.
 //!
 //! Order: a claim gets its finalizer before its allocation, so it cannot vanish while allocated.
 
@@ -18,7 +18,8 @@ use crate::framework::placement::Placement;
 use crate::snapshot::PodInfo;
 use crate::writer::{SchedulerWriter, version};
 
-/// Returns when the cache shows the claims as reserved and their drivers report the devices ready.
+/// Reserves the pod's claims, then waits until the cache shows the reservations and the drivers
+/// report the devices ready.
 pub(super) async fn reserve(writer: &SchedulerWriter, placement: &Placement) -> Result<(), String> {
     let (pod, timeout) = (&*placement.pod, placement.profile.args.devices.binding_timeout.0);
     let mut written = Vec::new();
@@ -109,9 +110,10 @@ fn reservation(
     Ok(Some(patch))
 }
 
-/// If this fails, the reservations serve the pod's next attempt or end with the pod.
+/// Removes the pod's reservations from its claims. If this fails, the reservations are reused by
+/// the pod's next attempt or removed with the pod.
 pub(super) async fn unreserve(writer: &SchedulerWriter, placement: &Placement) {
-    // After a deletion the claim controller ends the reservation, and frees the devices with it.
+    // After the pod is deleted, the claim controller removes the reservation and frees the devices.
     if placement.abort.is_cancelled() {
         return;
     }

@@ -1,4 +1,5 @@
-//! Writes a decision: first the pod's volumes and devices, then its binding (`DefaultBinder`).
+//! Writes a scheduling decision: first the pod's volumes and devices, then its binding
+//! (`DefaultBinder`).
 //!
 //! Invariant: a pod is bound only after the caches show its volumes and devices as taken, so the
 //! scheduler can drop its reservations then.
@@ -25,7 +26,7 @@ impl Placement {
             Box::pin(self.prepare(writer)).await?;
         }
         let place = writer.calls.acquire().await;
-        // Boxed, so that the many tasks that wait for a place stay small.
+        // The future is boxed, so that the many tasks that wait for a permit stay small.
         Box::pin(self.bind(writer)).await?;
         drop(place);
         let note = format!("Successfully assigned {} to {}", self.pod.key, self.node);
@@ -64,7 +65,7 @@ impl Placement {
         let binding = json!({
             "apiVersion": "v1",
             "kind": "Binding",
-            // With the uid, the server refuses to bind another pod of the same name.
+            // The UID makes the server reject the binding for another pod of the same name.
             "metadata": { "name": name, "namespace": namespace, "uid": self.pod.uid },
             "target": { "kind": "Node", "name": self.node },
         });

@@ -58,7 +58,8 @@ fn select_node(claim: &PersistentVolumeClaim, node: &str) -> Result<Option<Value
     }
 }
 
-/// `written` is the version of the volume or claim after the scheduler's write.
+/// Returns whether the claim is bound to a volume that the node can reach. `written` is the
+/// resource version of the volume or claim after the scheduler's write.
 fn is_complete(
     objects: &ClusterObjects,
     choice: &VolumeChoice,
@@ -82,7 +83,7 @@ fn is_complete(
     } else if version(&*claim) < written {
         return Ok(false);
     } else if claim.annotations().get(SELECTED_NODE).is_none_or(|selected| selected != node_name) {
-        // A provisioner removes the annotation to ask for another node.
+        // A provisioner removes the annotation to request another node.
         return Err(format!("provisioning failed for PVC {:?}", key.name));
     }
     match volume_key(&claim).and_then(|key| objects.volumes.get(&key)) {

@@ -43,7 +43,8 @@ fn result(pick: &DeviceCandidate<'_>) -> DeviceRequestAllocationResult {
     }
 }
 
-/// That of each class once, then the claim's own for the alternatives that were chosen.
+/// Builds the allocation's device configuration: that of each class once, followed by the claim's
+/// own for the chosen alternatives.
 fn configuration(
     claim: &ClaimRequests,
     picks: &[&DeviceCandidate<'_>],
@@ -74,7 +75,8 @@ fn configuration(
     all
 }
 
-/// Selects the nodes that reach all of the devices; empty if every node does.
+/// Builds the selector term for the nodes that can access all picked devices. It is empty if every
+/// node can.
 fn reach(picks: &[&DeviceCandidate<'_>], node: &Node) -> NodeSelectorTerm {
     let mut term = NodeSelectorTerm::default();
     for DeviceCandidate { device, .. } in picks {
@@ -89,7 +91,7 @@ fn reach(picks: &[&DeviceCandidate<'_>], node: &Node) -> NodeSelectorTerm {
                 match_expressions: None,
             };
         }
-        // The API allows one term here.
+        // The API allows only one term in a device's node selector.
         if let Some(own) = device.node_selector().and_then(|it| it.node_selector_terms.first()) {
             add_missing(&mut term.match_expressions, &own.match_expressions);
             add_missing(&mut term.match_fields, &own.match_fields);

@@ -1,8 +1,9 @@
-//! Picks devices on one node for all requests of some claims, or reports that no set fits.
+//! Picks devices on one node for all requests of a set of claims, or reports that no combination
+//! fits.
 //!
-//! The search is depth first: requests in their order, alternatives by preference, devices as their
-//! pools list them. It tries each set of devices once, whatever its order.
-//! Invariants: it changes nothing, and its depth and time are limited.
+//! The search is depth-first: requests in order, alternatives by preference, and devices in the
+//! order of their pools. Each set of devices is tried once, not once per permutation. Invariants:
+//! the search modifies nothing, and its depth and duration are limited.
 
 use std::ptr;
 use std::time::{Duration, Instant};
@@ -18,14 +19,14 @@ use super::inventory::DeviceInventory;
 use super::pool::{DevicePool, PoolDevice};
 use super::requests::{ClaimRequests, RequestAlternative};
 
-/// The API's limit.
+/// The API's limit on the number of devices per claim.
 const CLAIM_DEVICES_MAX: usize = 32;
-/// Limits the depth of the recursion.
+/// The maximum number of devices per pod, which limits the recursion depth.
 const POD_DEVICES_MAX: usize = 512;
 
 #[derive(Debug)]
 pub(crate) enum AllocationError {
-    /// Another node may have them.
+    /// This node has no suitable devices, but another node may.
     NoDevices(&'static str),
     /// A claim or class is faulty, or the search took too long.
     Failure(String),
@@ -37,7 +38,7 @@ impl From<String> for AllocationError {
     }
 }
 
-/// A device that suits a request.
+/// A device that matches a request.
 pub(super) struct DeviceCandidate<'a> {
     claim: &'a ClaimRequests,
     pool: &'a DevicePool,
@@ -46,11 +47,12 @@ pub(super) struct DeviceCandidate<'a> {
     pub(super) share: CapacityShare,
 }
 
-/// What a node has for one alternative of a request.
+/// The candidate devices on a node for one alternative of a request.
 struct DeviceOffer<'a> {
     count: usize,
     candidates: Vec<DeviceCandidate<'a>>,
-    /// A selector failed on the next device. That matters only if the candidates do not suffice.
+    /// The error of a selector that failed on the next device. It is reported only if the
+    /// candidates found so far do not suffice.
     error: Option<String>,
 }
 
@@ -63,7 +65,7 @@ struct DeviceSearch<'a> {
 
 type DevicePicks<'a> = Vec<&'a DeviceCandidate<'a>>;
 
-/// One allocation for each claim. A timeout of zero means none.
+/// Returns one allocation for each claim. A timeout of zero disables the timeout.
 pub(crate) fn allocate(
     inventory: &DeviceInventory,
     node: &Node,
@@ -147,11 +149,11 @@ impl<'a> DeviceSearch<'a> {
                 Err(error) => return Ok(DeviceOffer { error: Some(error), ..offer }),
             }
         }
-        // "All" needs at least one.
+        // The allocation mode `All` requires at least one device.
         Ok(DeviceOffer { count: offer.count.max(1), ..offer })
     }
 
-    /// Serves the requests in turn. On `false`, `picks` is as it was.
+    /// Tries to satisfy the requests in order. If it returns `false`, `picks` is unchanged.
     fn serve(
         &self,
         requests: &'a [Vec<DeviceOffer<'a>>],
@@ -168,7 +170,7 @@ impl<'a> DeviceSearch<'a> {
         Ok(false)
     }
 
-    /// Picks `count` of the candidates so that the later requests can be served too.
+    /// Picks `count` of the candidates such that the later requests can also be satisfied.
     fn pick(
         &self,
         count: usize,
@@ -214,7 +216,8 @@ impl<'a> DeviceSearch<'a> {
         })
     }
 
-    /// Whether other claims and the picks so far leave enough of the device and of its counters.
+    /// Returns whether other claims and the picks so far leave enough of the device's capacity and
+    /// shared counters for the candidate.
     fn is_free(&self, candidate: &DeviceCandidate<'_>, picks: &[&DeviceCandidate<'_>]) -> bool {
         let DeviceCandidate { device, pool, .. } = *candidate;
         let mut same = picks.iter().filter(|pick| ptr::eq(pick.device, device));
@@ -254,7 +257,8 @@ fn of_claim<'a>(picks: &DevicePicks<'a>, claim: &ClaimRequests) -> DevicePicks<'
     picks.iter().copied().filter(|pick| ptr::eq(pick.claim, claim)).collect()
 }
 
-/// `siblings` are the picks for the same claim.
+/// Returns whether the candidate meets its claim's attribute constraints. `siblings` are the
+/// devices already picked for the same claim.
 fn meets_constraints(candidate: &DeviceCandidate<'_>, siblings: &DevicePicks<'_>) -> bool {
     let constraints = candidate.claim.spec.constraints.iter().flatten();
     constraints.filter(|it| candidate.request.is_among(&it.requests)).all(|constraint| {

@@ -10,7 +10,8 @@ use crate::quantity::thousandths;
 
 pub(super) type CapacityShare = BTreeMap<String, Quantity>;
 
-/// What the request takes of each capacity; `None` if even the unused device cannot serve it.
+/// Returns how much of each capacity the request consumes, or `None` if even the unused device
+/// cannot satisfy it.
 pub(super) fn share_of(device: &Device, request: &ExactDeviceRequest) -> Option<CapacityShare> {
     let wanted = request.capacity.as_ref().and_then(|capacity| capacity.requests.as_ref());
     let mut share = CapacityShare::new();
@@ -30,7 +31,7 @@ pub(super) fn share_of(device: &Device, request: &ExactDeviceRequest) -> Option<
     wanted.into_iter().flatten().all(|(name, _)| share.contains_key(name)).then_some(share)
 }
 
-/// Whether the device has enough for all of these shares.
+/// Returns whether the device has enough capacity for all of these shares.
 pub(super) fn has_room(device: &Device, shares: &[&CapacityShare]) -> bool {
     device.capacity.iter().flatten().all(|(name, capacity)| {
         let amounts = shares.iter().filter_map(|share| share.get(name));
@@ -38,7 +39,7 @@ pub(super) fn has_room(device: &Device, shares: &[&CapacityShare]) -> bool {
     })
 }
 
-/// The smallest amount that the policy allows and that covers the request.
+/// Returns the smallest amount that the policy allows and that covers the request.
 fn round_up(amount: &Quantity, policy: &CapacityRequestPolicy) -> Option<Quantity> {
     let wanted = thousandths(amount);
     if let Some(values) = &policy.valid_values {
@@ -50,7 +51,7 @@ fn round_up(amount: &Quantity, policy: &CapacityRequestPolicy) -> Option<Quantit
         return Some(range.min.clone());
     }
     let gap = (-above_min).rem_euclid(range.step.as_ref().map_or(1, thousandths).max(1));
-    // The sum keeps the notation of the request.
+    // Add to the requested quantity, so that the result keeps its notation.
     let mut sum = quantity::Quantity::parse(&amount.0).ok()?;
     sum += &quantity::Quantity::parse(&format!("{gap}m")).ok()?;
     let is_allowed = range.max.as_ref().is_none_or(|max| wanted + gap <= thousandths(max));

@@ -1,7 +1,8 @@
-//! The claim for a pod that asks for devices as extended resources (`example.com/gpu: 1`).
+//! Builds the ResourceClaim for a pod that requests devices as extended resources
+//! (`example.com/gpu: 1`).
 //!
-//! An init container runs before the containers after it, so it borrows their devices. All init
-//! containers share one more request for what they still lack.
+//! An init container finishes before the later containers start, so it borrows their devices. All
+//! init containers share one additional request for the devices that they still lack.
 
 use controller_runtime::objects::claims;
 use k8s_openapi::api::core::v1::{Container, ContainerExtendedResourceRequest, Pod, PodSpec};
@@ -12,13 +13,13 @@ use kube::ResourceExt;
 
 use crate::quantity::units;
 
-/// Marks such a claim.
+/// The annotation that marks a claim created for extended resources.
 pub(crate) const ANNOTATION: &str = "resource.kubernetes.io/extended-resource-claim";
-/// What the API server makes generated names of.
+/// The characters that the API server uses in generated names.
 const NAME_LETTERS: &[u8] = b"bcdfghjklmnpqrstvwxz2456789";
 const NAME_PREFIX_BYTES_MAX: usize = 58;
 
-/// What one container asks for of one resource.
+/// One container's request for one extended resource.
 struct ContainerNeed<'a> {
     container: &'a str,
     request: String,
@@ -26,7 +27,8 @@ struct ContainerNeed<'a> {
     keeps_running: bool,
 }
 
-/// The claim, and which container uses which of its requests. `resources` has names with classes.
+/// Builds the claim and the mapping from containers to the claim's requests. `resources` holds
+/// pairs of an extended resource name and its device class.
 pub(crate) fn claim_for(
     pod: &Pod,
     resources: &[(&str, &str)],
@@ -57,7 +59,8 @@ pub(crate) fn claim_for(
     }
     requests.sort_by(|one, other| one.name.cmp(&other.name));
     let prefix = format!("{}-extended-resources-", pod.name_any());
-    // The name is chosen here, as the scheduler reserves the devices under it before the creation.
+    // Generate the name here, because the scheduler reserves the devices under that name before the
+    // claim is created.
     let suffix = (0..5).map(|_| char::from(NAME_LETTERS[rand::random_range(..NAME_LETTERS.len())]));
     let name = prefix.chars().take(NAME_PREFIX_BYTES_MAX).chain(suffix).collect();
     let mut metadata = claims::owned_by(pod, prefix);
@@ -84,7 +87,8 @@ fn needs_of<'a>(spec: &'a PodSpec, resource: &str) -> Vec<ContainerNeed<'a>> {
     needs.filter(|need| need.count > 0).collect()
 }
 
-/// From whom an init container borrows, and how many devices it lacks after that.
+/// Returns the later containers from which an init container borrows devices, and how many devices
+/// it still lacks.
 fn borrow<'a>(
     need: &ContainerNeed<'_>,
     later: &'a [ContainerNeed<'a>],

@@ -1,7 +1,7 @@
-//! The devices of the cluster and who has them, updated one change at a time.
+//! Tracks the cluster's devices and the claims that use them, updated incrementally.
 //!
-//! Invariant: an allocation counts from the scheduler's decision on. While it is both pending and
-//! stored, it counts once.
+//! Invariant: an allocation counts from the moment that the scheduler decides on it. While it is
+//! both pending and stored, it counts only once.
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet, HashMap};
@@ -20,25 +20,27 @@ use kube::{Resource, ResourceExt};
 
 use super::pool::{DevicePool, PoolDevice};
 
-/// Every DeviceClass provides the extended resource of this prefix and its name.
+/// The prefix of the implicit extended resource that every DeviceClass provides. The class name
+/// follows the prefix.
 const CLASS_RESOURCE_PREFIX: &str = "deviceclass.resource.kubernetes.io/";
 
-/// The names of a driver and of its pool.
+/// The key of a pool: the driver's name and the pool's name.
 type PoolName = (String, String);
 type DeviceResults = Vec<DeviceRequestAllocationResult>;
 
 #[derive(Default)]
 pub(crate) struct DeviceInventory {
-    /// Whether the first lists have been applied; nothing may be allocated before.
+    /// Whether the initial lists have been applied. No device may be allocated before that.
     pub(crate) is_complete: bool,
     pub(super) classes: BTreeMap<String, Arc<DeviceClass>>,
     rules: BTreeMap<String, Arc<DeviceTaintRule>>,
     pools: HashMap<PoolName, DevicePool>,
-    /// With the names that [`DevicePool::node_names`] gives.
+    /// An index of pools by the node names that [`DevicePool::node_names`] returns.
     pools_by_node: BTreeSet<(String, PoolName)>,
     stored: HashMap<ObjectKey, DeviceResults>,
     pending: HashMap<ObjectKey, DeviceResults>,
-    /// Without those for admin access, which take nothing from others.
+    /// The allocations of each device. Allocations for admin access are excluded, because they do
+    /// not consume the device.
     uses: HashMap<DeviceId, Vec<(ObjectKey, DeviceRequestAllocationResult)>>,
 }
 
@@ -73,12 +75,12 @@ impl DeviceInventory {
         }
     }
 
-    /// Notes what the API server has for a claim.
+    /// Records the allocation that the API server has stored for a claim.
     pub(crate) fn set_allocation(&mut self, claim: ObjectKey, new: Option<&AllocationResult>) {
         self.set(claim, new, false);
     }
 
-    /// Notes an allocation that is being written, or that the writing has ended.
+    /// Records an allocation that is being written, or with `None` that the write has ended.
     pub(crate) fn set_pending(&mut self, claim: ObjectKey, new: Option<&AllocationResult>) {
         self.set(claim, new, true);
     }
@@ -111,7 +113,8 @@ impl DeviceInventory {
         self.pending.get(claim).or(self.stored.get(claim)).cloned().unwrap_or_default()
     }
 
-    /// The class that provides an extended resource; of several, the newest.
+    /// Returns the device class that provides an extended resource. If several do, returns the
+    /// newest.
     pub(crate) fn class_for(&self, resource: &str) -> Option<&str> {
         let classes = self.classes.iter().filter(|(name, class)| {
             let given = class.spec.as_ref().and_then(|spec| spec.extended_resource_name.as_deref());
@@ -121,7 +124,8 @@ impl DeviceInventory {
         self.is_complete.then_some(name)
     }
 
-    /// The pools with devices for a node, by name. Those whose devices need preparation come last.
+    /// Returns the pools that have devices for a node, ordered by name. Pools whose devices have
+    /// binding conditions come last.
     pub(super) fn pools_for(&self, node: &Node) -> Vec<&DevicePool> {
         let mut names = BTreeSet::new();
         for place in [node.name_any(), String::new()] {
@@ -143,7 +147,7 @@ impl DeviceInventory {
         self.uses.get(&device.id).into_iter().flatten().map(|(_, result)| result)
     }
 
-    /// Those of its driver and those of rules.
+    /// Returns the taints of a device, both from its driver and from DeviceTaintRules.
     pub(super) fn taints<'a>(
         &'a self,
         device: &'a PoolDevice,

@@ -1,6 +1,6 @@
-//! A pool: the devices and counters that a driver publishes in one or more ResourceSlices.
+//! A resource pool: the devices and counters that a driver publishes in one or more ResourceSlices.
 //!
-//! Invariant: only the slices of the highest generation count.
+//! Invariant: only the slices of the highest generation are used.
 
 use std::cell::OnceCell;
 use std::collections::{BTreeMap, BTreeSet};
@@ -14,24 +14,26 @@ use k8s_openapi::api::resource::v1::{Device, DeviceAttribute, ResourceSlice};
 
 use crate::quantity::thousandths;
 
-/// The names of a counter set and of a counter in it.
+/// The key of a counter: the name of its counter set and its own name.
 pub(super) type CounterName = (String, String);
 
 #[derive(Default)]
 pub(super) struct DevicePool {
-    /// By name, of all generations.
+    /// The pool's slices of all generations, keyed by name.
     pub(super) slices: BTreeMap<String, Arc<ResourceSlice>>,
     pub(super) devices: Vec<PoolDevice>,
-    /// In thousandths.
+    /// The value of each shared counter, in thousandths.
     pub(super) counters: BTreeMap<CounterName, i128>,
     pub(super) is_incomplete: bool,
-    /// A name occurs twice, or a device consumes a counter that is missing.
+    /// Whether the pool is invalid, because a name occurs twice or a device consumes an undefined
+    /// counter.
     pub(super) is_invalid: bool,
 }
 
 pub(super) struct PoolDevice {
     pub(super) id: DeviceId,
-    /// What it takes of the pool's counters while it is allocated, in thousandths.
+    /// The amount of each pool counter that the device consumes while it is allocated, in
+    /// thousandths.
     pub(super) consumes: BTreeMap<CounterName, i128>,
     slice: Arc<ResourceSlice>,
     position: usize,
@@ -64,7 +66,8 @@ impl DevicePool {
         Self { slices, ..pool }
     }
 
-    /// The nodes that its devices are on; the empty name stands for devices of several nodes.
+    /// Returns the names of the nodes that the pool's devices are on. The empty name stands for
+    /// devices that are not bound to a single node.
     pub(super) fn node_names(&self) -> BTreeSet<&str> {
         self.devices.iter().map(|device| device.node_name().unwrap_or_default()).collect()
     }
@@ -104,7 +107,8 @@ impl PoolDevice {
             && self.node_selector().is_none_or(|selector| selects_node(selector, node))
     }
 
-    /// By its name with the domain, which the slice may leave out if it is the driver's.
+    /// Looks up an attribute by its fully qualified name. The slice may omit the domain if it is
+    /// the driver's name.
     pub(super) fn attribute(&self, name: &str) -> Option<&DeviceAttribute> {
         let attributes = self.spec().attributes.as_ref()?;
         let short = || attributes.get(name.strip_prefix(&self.id.driver)?.strip_prefix('/')?);

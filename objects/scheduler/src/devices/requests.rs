@@ -1,4 +1,4 @@
-//! The requests of a claim, with their classes found and their selectors compiled.
+//! The device requests of a claim, with their classes resolved and their CEL selectors compiled.
 
 use std::sync::{Arc, LazyLock};
 
@@ -19,22 +19,23 @@ pub(crate) struct ClaimRequests {
     pub(crate) claim: Arc<ResourceClaim>,
     pub(super) key: ObjectKey,
     pub(super) spec: DeviceClaim,
-    /// For each request its alternatives, the preferred one first.
+    /// The alternatives of each request, in order of preference.
     pub(crate) requests: Vec<Vec<RequestAlternative>>,
 }
 
 /// A request with `exactly`, or one entry of `firstAvailable`.
 pub(crate) struct RequestAlternative {
-    /// `request` or `request/entry`.
+    /// The name in the form `request` or `request/entry`.
     pub(crate) name: String,
     pub(super) spec: ExactDeviceRequest,
     pub(super) class: Arc<DeviceClass>,
-    /// Each with the words by which an error names it.
+    /// The compiled selectors, each with the label that identifies it in error messages.
     selectors: Vec<(String, Result<Program, String>)>,
 }
 
 impl ClaimRequests {
-    /// *Errors*: a class is missing.
+    /// Resolves the classes of a claim's requests and compiles their selectors. *Errors*: a device
+    /// class does not exist.
     pub(crate) fn new(
         claim: Arc<ResourceClaim>,
         inventory: &DeviceInventory,
@@ -84,13 +85,15 @@ impl RequestAlternative {
         self.spec.admin_access == Some(true)
     }
 
-    /// How many devices it needs; `None` for all that it selects.
+    /// Returns the number of devices that the request needs, or `None` if it needs all matching
+    /// devices.
     pub(super) fn count(&self) -> Option<usize> {
         let count = usize::try_from(self.spec.count.unwrap_or(1)).unwrap_or_default().max(1);
         (self.spec.allocation_mode.as_deref() != Some("All")).then_some(count)
     }
 
-    /// Whether a constraint or configuration for these requests applies. No names mean all.
+    /// Returns whether a constraint or configuration that lists these request names applies to this
+    /// request. An empty list applies to all requests.
     pub(super) fn is_among(&self, names: &Option<Vec<String>>) -> bool {
         let (names, parent) = (names.as_deref().unwrap_or_default(), self.name.split('/').next());
         names.is_empty() || names.iter().any(|name| *name == self.name || parent == Some(name))

@@ -1,4 +1,4 @@
-//! The allocator on a node with one pool.
+//! Tests the device allocator on a node with one pool.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -124,7 +124,7 @@ fn a_search_with_too_many_combinations_times_out() {
 
 #[test]
 fn the_claims_of_a_pod_are_found_without_a_scan_for_each_entry() {
-    // With a scan of the statuses for each entry, this takes minutes.
+    // The pod has so many entries that scanning the statuses for each one would take minutes.
     const COUNT: usize = 200_000;
     let entry = |at| PodResourceClaim { name: format!("e{at:06}"), ..PodResourceClaim::default() };
     let status = |at: usize| PodResourceClaimStatus {

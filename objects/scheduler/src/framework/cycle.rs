@@ -1,6 +1,7 @@
-//! One decision: filter the nodes, score those that remain, or look for pods to preempt.
+//! One scheduling cycle: filters the nodes, then scores the feasible nodes or looks for pods to
+//! preempt.
 //!
-//! Invariant: a decision changes nothing. Its only calls are those to extenders.
+//! Invariant: a cycle changes no state. Its only network calls go to extenders.
 
 use std::cmp::Reverse;
 use std::collections::BTreeSet;
@@ -20,10 +21,11 @@ use crate::devices::inventory::DeviceInventory;
 use crate::queue::Trigger;
 use crate::snapshot::{NodeInfo, NodeView, PodInfo, Snapshot};
 
-/// The search goes on until so many nodes fit, whatever the percentage to score is.
+/// The minimum number of feasible nodes to search for, regardless of the percentage of nodes to
+/// score.
 const FEASIBLE_MIN: usize = 100;
 
-/// Everything that plugins may read during one decision.
+/// Everything that plugins may read during one scheduling cycle.
 pub(crate) struct Cycle<'a> {
     pub(crate) now: Timestamp,
     pub(crate) pod: &'a PodInfo,
@@ -32,18 +34,19 @@ pub(crate) struct Cycle<'a> {
     pub(crate) objects: &'a ClusterObjects,
     pub(crate) volumes: &'a VolumeReservations,
     pub(crate) devices: &'a DeviceInventory,
-    /// Those that are interested in the pod.
+    /// The extenders that are interested in the pod.
     pub(crate) extenders: Vec<&'a Extender>,
 }
 
-/// Why a pod got no node, and what is to be done about it.
+/// The reason why a pod could not be scheduled, and the actions to take.
 #[derive(Debug, Default)]
 pub(crate) struct SchedulingFailure {
     pub(crate) message: String,
-    /// What may help. Empty after an error.
+    /// The cluster events that may make the pod schedulable. Empty if the attempt ended with an
+    /// error.
     pub(crate) triggers: Vec<Trigger>,
     pub(crate) preemption: Option<Preemption>,
-    /// A claim whose allocation keeps the pod from nodes.
+    /// A claim to deallocate, because its allocation prevents the pod from running on some nodes.
     pub(crate) claim_to_free: Option<Arc<ResourceClaim>>,
 }
 
@@ -59,7 +62,7 @@ pub(crate) struct FilterChain<'a> {
     filters: Vec<(&'static SchedulerPlugin, NodeFilter<'a>)>,
 }
 
-/// What the search for nodes found.
+/// The result of the search for feasible nodes.
 #[derive(Default)]
 pub(crate) struct NodeSearch<'a> {
     pub(crate) feasible: Vec<&'a NodeInfo>,
@@ -68,7 +71,8 @@ pub(crate) struct NodeSearch<'a> {
 }
 
 impl<'a> Cycle<'a> {
-    /// The best node. `start` is where the search begins; it moves on, so all nodes get a turn.
+    /// Returns the best node for the pod. The search begins at index `start` and advances it, so
+    /// that all nodes are considered over time.
     pub(crate) async fn decide(
         &'a self,
         start: &mut usize,
@@ -139,7 +143,7 @@ impl<'a> Cycle<'a> {
         Ok(search)
     }
 
-    /// The node with the highest score; among equals the one with the fewest pods.
+    /// Returns the node with the highest score. Ties go to the node with the fewest pods.
     async fn best(&self, nodes: &[&'a NodeInfo]) -> Option<&'a NodeInfo> {
         if nodes.len() <= 1 {
             return nodes.first().copied();
@@ -162,7 +166,7 @@ impl<'a> Cycle<'a> {
         best.map(|(node, _)| node)
     }
 
-    /// A plugin rejected all nodes at once.
+    /// Builds the failure for a plugin that rejected all nodes at once.
     async fn early_failure(
         &self,
         plugin: &SchedulerPlugin,
@@ -176,7 +180,8 @@ impl<'a> Cycle<'a> {
         let mut failure = self.failure(message.clone(), chain, search).await;
         let mut later = self.profile.filters.iter().skip_while(|it| it.name != plugin.name).skip(1);
         if self.profile.frees_claims && later.any(|it| it.name == "DynamicResources") {
-            // Compat: in kube-scheduler that plugin then misses its own state, and says so.
+            // Compat: in kube-scheduler, `DynamicResources` then fails to find its cycle state and
+            // appends "not found" to the message.
             failure.message = format!("{message} not found");
         }
         failure
@@ -210,8 +215,9 @@ impl<'a> Cycle<'a> {
 }
 
 impl FilterChain<'_> {
-    /// Whether the pod fits the node without the pods in `removed`. It must fit both with the
-    /// nominees that it may not displace and without them, as they may never come.
+    /// Checks whether the pod fits on the node without the pods in `removed`. The pod must fit both
+    /// with and without the nominated pods of equal or higher priority, because those pods may
+    /// never arrive.
     pub(crate) fn check(
         &self,
         node: &NodeInfo,

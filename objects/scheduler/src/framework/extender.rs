@@ -22,7 +22,7 @@ use crate::snapshot::{NodeInfo, PodInfo};
 
 const DEFAULT_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// An entry of `extenders` in the configuration. An empty verb is not called.
+/// An entry of `extenders` in the configuration. A call whose verb is empty is skipped.
 #[derive(Default, Deserialize)]
 #[serde(default, deny_unknown_fields, rename_all = "camelCase")]
 pub(crate) struct Extender {
@@ -63,7 +63,7 @@ struct ManagedResource {
     ignored_by_scheduler: bool,
 }
 
-/// Leaves the key out.
+/// Prints only the URL, so that the TLS private key is never logged.
 impl std::fmt::Debug for Extender {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.debug_tuple("Extender").field(&self.url_prefix).finish()
@@ -124,7 +124,8 @@ impl Extender {
                 (reason, _) => Rejection::unsuitable(reason.unwrap_or_default()),
             };
             search.rejections.push((node, rejection));
-            // The scheduler cannot know what the extender waits for.
+            // The scheduler cannot know which change the extender waits for, so any change requeues
+            // the pod.
             search.triggers.extend([
                 Trigger::Room,
                 Trigger::Topology,
@@ -135,7 +136,8 @@ impl Extender {
         Ok(())
     }
 
-    /// Scores on the scale of the plugins; an extender's own is 0 to 10. A failure gives none.
+    /// Returns the extender's scores, scaled from its range of 0 to 10 to the range of the plugins.
+    /// Returns `None` if the call fails.
     pub(crate) async fn score(&self, pod: &PodInfo, nodes: &[&NodeInfo]) -> Option<Vec<i64>> {
         if self.prioritize_verb.is_empty() {
             return None;
@@ -151,7 +153,7 @@ impl Extender {
         )
     }
 
-    /// Lets the extender drop candidates and change their victims.
+    /// Lets the extender drop preemption candidates and change their victims.
     pub(crate) async fn review_preemption(
         &self,
         cycle: &Cycle<'_>,
@@ -270,7 +272,8 @@ impl Extender {
     }
 }
 
-/// Compat: Go reads field names in any case, and extenders rely on that.
+/// Looks up a field, ignoring case. Compat: Go matches JSON field names case-insensitively, and
+/// extenders rely on that.
 fn field<'a>(object: &'a Value, name: &str) -> &'a Value {
     let mut fields = object.as_object().into_iter().flatten();
     fields.find(|(key, _)| key.eq_ignore_ascii_case(name)).map_or(&Value::Null, |(_, value)| value)

@@ -31,8 +31,8 @@ pub(crate) struct ClusterObjects {
 }
 
 impl ClusterObjects {
-    /// Waits for all but the kinds of devices. A server may not have these, and only pods with
-    /// claims need them.
+    /// Waits until all informers have synced, except the informers of the device kinds. A server
+    /// may not serve those kinds, and only pods with ResourceClaims need them.
     pub(crate) async fn synced(&self) {
         self.pods.synced().await;
         self.nodes.synced().await;

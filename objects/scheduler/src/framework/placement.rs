@@ -11,20 +11,21 @@ use super::plugins::volume_binding::{VolumeChoice, VolumeNeeds};
 use super::rejection::Rejection;
 use crate::snapshot::{NodeInfo, PodInfo};
 
-/// A pod, its node, and what it gets there.
+/// A pod, the node chosen for it, and the volumes and devices that it gets on that node.
 #[derive(Debug)]
 pub(crate) struct Placement {
     pub(crate) pod: Arc<PodInfo>,
     pub(crate) node: String,
     pub(crate) volumes: Vec<VolumeChoice>,
     pub(crate) devices: DevicePlan,
-    /// Ends the wait for volumes and devices, when the pod is deleted or preempted.
+    /// Cancels the wait for volumes and devices when the pod is deleted or preempted.
     pub(crate) abort: CancellationToken,
     pub(crate) profile: Arc<SchedulerProfile>,
 }
 
 impl Placement {
-    /// Fails only if a claim or volume changed after the filters ran.
+    /// Chooses the pod's volumes and devices on `node`. Fails only if a claim or volume changed
+    /// after the filters ran.
     pub(crate) fn new(
         cycle: &Cycle<'_>,
         pod: Arc<PodInfo>,
@@ -42,7 +43,7 @@ impl Placement {
         Ok(Self { pod, node: node.name.clone(), volumes, devices, abort, profile })
     }
 
-    /// Whether there is more to write than the binding.
+    /// Returns whether volumes or device claims must be written before the binding.
     pub(crate) fn is_slow(&self) -> bool {
         !self.volumes.is_empty() || !self.devices.claims.is_empty()
     }

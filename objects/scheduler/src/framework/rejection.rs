@@ -1,4 +1,5 @@
-//! Why a pod does not fit a node, and the sentence that sums up all nodes.
+//! The reasons why a pod does not fit on a node, and the message that summarizes them for all
+//! nodes.
 
 use std::borrow::Cow;
 use std::collections::BTreeMap;
@@ -13,11 +14,11 @@ pub(crate) struct Rejection {
 
 #[derive(Debug, Clone, Copy, PartialEq)]
 pub(crate) enum RejectionKind {
-    /// Other pods are in the way, so preemption may help.
+    /// Other pods prevent the pod from fitting, so preemption may help.
     Occupied,
-    /// The pod would not fit the empty node either.
+    /// The pod would not fit even if the node were empty.
     Unsuitable,
-    /// The plugin could not decide, which ends the attempt.
+    /// The plugin failed with an error, which ends the scheduling attempt.
     Error,
 }
 
@@ -39,7 +40,8 @@ impl Rejection {
     }
 }
 
-/// `0/3 nodes are available: 1 …, 2 ….` Nodes without a rejection count for `otherwise`.
+/// Returns a message of the form `0/3 nodes are available: 1 …, 2 ….` Nodes without a rejection are
+/// counted under the reason `otherwise`.
 pub(crate) fn summary<'a>(
     nodes: usize,
     rejections: impl ExactSizeIterator<Item = &'a Rejection>,
@@ -51,7 +53,7 @@ pub(crate) fn summary<'a>(
     }
     counts.retain(|reason, count| *count > 0 && !reason.is_empty());
     let mut parts: Vec<_> = counts.iter().map(|(text, count)| format!(" {count} {text}")).collect();
-    // Compat: sorted as text, so "10 …" comes before "2 …".
+    // Compat: the parts are sorted as text, so "10 …" comes before "2 …".
     parts.sort();
     let end = if parts.is_empty() { "" } else { "." };
     format!("0/{nodes} nodes are available:{}{end}", parts.join(","))

@@ -13,21 +13,23 @@ use k8s_openapi::apimachinery::pkg::apis::meta::v1::LabelSelector;
 
 use super::{AffinityRule, PodInfo};
 
-/// Numbers of pods by the slot of their node.
+/// Pod counts, keyed by the slot of the pods' node in the snapshot.
 pub(crate) type NodeCounts = BTreeMap<usize, i64>;
 
 #[derive(Debug, Default)]
 pub(crate) struct PodIndex {
     namespaces: HashMap<String, LabelGroups>,
-    /// By the text of the rule.
+    /// The affinity rules of placed pods with their per-node counts, keyed by the rule's debug
+    /// text.
     rules: HashMap<String, (AffinityRule, NodeCounts)>,
     claim_users: BTreeMap<ObjectKey, i64>,
 }
 
-/// What the pods of a group have in common.
+/// The labels and termination state that a group of pods has in common.
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) struct LabelGroup {
-    /// Of the labels. A group is indexed once for each of them, so it is hashed only once.
+    /// The precomputed hash of the labels. A group is indexed once per label, so this avoids
+    /// hashing the labels repeatedly.
     hash: u64,
     pub(crate) labels: Labels,
     pub(crate) is_terminating: bool,
@@ -42,12 +44,13 @@ impl Hash for LabelGroup {
 #[derive(Debug, Default)]
 struct LabelGroups {
     counts: HashMap<Arc<LabelGroup>, NodeCounts>,
-    /// By the value alone, which narrows a search well enough.
+    /// The groups by label value. The label key is ignored, because the value narrows a search well
+    /// enough.
     by_value: HashMap<String, HashSet<Arc<LabelGroup>>>,
 }
 
 impl PodIndex {
-    /// Counts a pod in (1) or out (-1).
+    /// Adds a pod to the counts (`step` is 1) or removes it (`step` is -1).
     pub(super) fn count(&mut self, pod: &PodInfo, slot: usize, step: i64) {
         let groups = self.namespaces.entry(pod.key.namespace.clone()).or_default();
         groups.count(pod, slot, step);
@@ -68,7 +71,7 @@ impl PodIndex {
         }
     }
 
-    /// The namespaces that have placed pods.
+    /// Returns the namespaces that have placed pods.
     pub(crate) fn namespaces(&self) -> impl Iterator<Item = &String> {
         self.namespaces.keys()
     }
@@ -91,7 +94,8 @@ impl PodIndex {
         matching.filter_map(|group| Some((&**group, groups.counts.get(group)?))).collect()
     }
 
-    /// The distinct rules of placed pods, and where the pods are that have them.
+    /// Returns the distinct affinity rules of placed pods, each with the per-node counts of the
+    /// pods that have it.
     pub(crate) fn rules(&self) -> impl Iterator<Item = &(AffinityRule, NodeCounts)> {
         self.rules.values()
     }
@@ -108,7 +112,7 @@ impl LabelGroups {
             labels: pod.labels().clone(),
             is_terminating: pod.is_terminating(),
         }));
-        // The stored group is compared with itself by address, and not label by label.
+        // Use the stored group, so that later lookups compare by address instead of label by label.
         let group = entry.key().clone();
         let counts = entry.or_default();
         if counts.is_empty() {

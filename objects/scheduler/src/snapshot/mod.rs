@@ -1,7 +1,8 @@
-//! The nodes and the pods on them, updated one change at a time.
+//! The scheduler's snapshot of the nodes and their pods, updated incrementally.
 //!
-//! Invariants: a pod counts from the decision on, before the watch shows its binding. It counts
-//! once, on one node. A slot is reused only when no pod and no nominee refers to it.
+//! Invariants: a pod counts as soon as its node is chosen, before the watch shows its binding. A
+//! pod counts once, on one node. A node's slot is reused only when no placed or nominated pod
+//! refers to it.
 
 mod index;
 mod node;
@@ -25,12 +26,12 @@ pub(crate) struct Snapshot {
     slots: Vec<NodeInfo>,
     free_slots: Vec<usize>,
     slot_by_name: HashMap<String, usize>,
-    /// The slots of existing nodes. The order is random, so that any stretch has all zones.
+    /// The slots of existing nodes. The order is random, so that any range of it covers all zones.
     order: Vec<usize>,
     slot_by_pod: HashMap<String, usize>,
     slot_by_nominee: HashMap<String, usize>,
     pub(crate) index: PodIndex,
-    /// Sizes in bytes, by image name and slot.
+    /// Image sizes in bytes, by image name and node slot.
     pub(crate) images: HashMap<String, BTreeMap<usize, i64>>,
 }
 
@@ -39,7 +40,7 @@ impl Snapshot {
         self.order.len()
     }
 
-    /// All nodes, starting at a position and wrapping around.
+    /// Returns all nodes, starting at index `start` and wrapping around.
     pub(crate) fn nodes_from(&self, start: usize) -> impl Iterator<Item = &NodeInfo> {
         let (head, tail) = self.order.split_at(start % self.order.len().max(1));
         tail.iter().chain(head).map(|slot| &self.slots[*slot])
@@ -86,7 +87,7 @@ impl Snapshot {
         self.free_if_unused(slot);
     }
 
-    /// Puts a pod on a node. Returns its earlier state if it was on that node already.
+    /// Places a pod on a node. Returns the pod's previous state if it was already on that node.
     pub(crate) fn place(&mut self, pod: Arc<PodInfo>, node: &str) -> Option<Arc<PodInfo>> {
         let stays = self.slot_by_pod.get(&pod.uid) == self.slot_by_name.get(node);
         let old = self.remove(&pod.uid);
@@ -108,7 +109,8 @@ impl Snapshot {
         Some(pod)
     }
 
-    /// Keeps room for a pod on a node, or on none. Returns whether that frees room elsewhere.
+    /// Nominates a pod for a node, or clears its nomination. Returns whether this frees capacity on
+    /// a previously nominated node.
     pub(crate) fn nominate(&mut self, pod: &Arc<PodInfo>, node: Option<&str>) -> bool {
         let mut frees_room = false;
         if let Some(slot) = self.slot_by_nominee.remove(&pod.uid) {

@@ -1,4 +1,4 @@
-//! A node with its pods, and a view of it with some pods more or fewer.
+//! A node with its pods, and a view of the node with some pods added or removed.
 
 use std::sync::Arc;
 
@@ -10,16 +10,17 @@ use super::{PodInfo, Resources};
 #[derive(Debug, Default)]
 pub(crate) struct NodeInfo {
     pub(crate) name: String,
-    /// Its position in the snapshot.
+    /// The node's index in the snapshot.
     pub(crate) slot: usize,
-    /// False if pods name the node but the Node is missing; `object` is empty then.
+    /// Whether the Node object exists. If only pods refer to the node, this is false and `object`
+    /// is empty.
     pub(crate) exists: bool,
     pub(crate) object: Arc<Node>,
     pub(crate) allocatable: Resources,
     pub(crate) requests: Resources,
     pub(crate) score_requests: Resources,
     pub(crate) pods: Vec<Arc<PodInfo>>,
-    /// Pods that wait for their victims to leave this node.
+    /// The pods nominated for this node, which wait for their preemption victims to terminate.
     pub(crate) nominees: Vec<Arc<PodInfo>>,
 }
 
@@ -33,8 +34,8 @@ impl NodeInfo {
     }
 }
 
-/// A node as it would be after some pods came and others left. Filters judge views, so that
-/// preemption tries out victims without copying or changing anything.
+/// A node as it would be with some pods added and others removed. Filters check views, so that
+/// preemption can try out victims without copying or changing anything.
 pub(crate) struct NodeView<'a> {
     pub(crate) node: &'a NodeInfo,
     pub(crate) added: &'a [&'a Arc<PodInfo>],
@@ -58,7 +59,7 @@ impl NodeView<'_> {
         self.node.requests.get(resource) + sum(self.added) - sum(self.removed)
     }
 
-    /// By how much a count over the pods of the view exceeds that of the snapshot.
+    /// Returns the sum of `count` over the added pods minus its sum over the removed pods.
     pub(crate) fn difference(&self, count: &dyn Fn(&PodInfo) -> i64) -> i64 {
         let sum = |pods: &[&Arc<PodInfo>]| -> i64 { pods.iter().map(|pod| count(pod)).sum() };
         sum(self.added) - sum(self.removed)

@@ -1,4 +1,4 @@
-//! A pod with what decisions need of it, parsed once.
+//! A pod together with the data that scheduling needs, parsed once.
 
 use std::sync::{Arc, LazyLock};
 
@@ -19,7 +19,7 @@ pub(crate) struct PodInfo {
     pub(crate) uid: String,
     pub(crate) priority: i32,
     pub(crate) requests: Resources,
-    /// The requests, with small amounts in place of missing ones.
+    /// The resource requests used for scoring, in which small defaults replace missing requests.
     pub(crate) score_requests: Resources,
     pub(crate) rules: Vec<AffinityRule>,
 }
@@ -28,7 +28,8 @@ pub(crate) struct PodInfo {
 #[derive(Debug, Clone)]
 pub(crate) struct AffinityRule {
     pub(crate) effect: AffinityEffect,
-    /// It names the namespace of its pod where the spec implies it.
+    /// The affinity term. If the spec implies the pod's own namespace, the term lists it
+    /// explicitly.
     pub(crate) term: PodAffinityTerm,
 }
 
@@ -36,7 +37,7 @@ pub(crate) struct AffinityRule {
 pub(crate) enum AffinityEffect {
     Require,
     Forbid,
-    /// The weight is negative for anti-affinity.
+    /// A preferred term with its weight, which is negative for anti-affinity.
     Prefer(i32),
 }
 
@@ -75,7 +76,7 @@ impl PodInfo {
         self.spec().tolerations.iter().flatten().any(|toleration| tolerates(toleration, taint))
     }
 
-    /// The init containers, then the others.
+    /// Returns the init containers, then the regular containers.
     pub(crate) fn containers(&self) -> impl Iterator<Item = &Container> {
         self.spec().init_containers.iter().flatten().chain(&self.spec().containers)
     }
@@ -84,7 +85,8 @@ impl PodInfo {
         self.spec().volumes.as_deref().unwrap_or_default()
     }
 
-    /// The PersistentVolumeClaims that the spec names; not those of ephemeral volumes.
+    /// Returns the PersistentVolumeClaims that the spec names, excluding the claims of ephemeral
+    /// volumes.
     pub(crate) fn named_claims(&self) -> impl Iterator<Item = ObjectKey> {
         let named = self.volumes().iter().filter(|volume| volume.ephemeral.is_none());
         named.filter_map(|volume| self.claim_of(volume))

@@ -10,7 +10,8 @@ use crate::quantity::{thousandths, units};
 
 type Quantities = BTreeMap<String, Quantity>;
 
-/// What scores assume of a container without a request, so that such pods are spread too.
+/// The requests that scoring assumes for a container that has none, so that such pods are spread
+/// too.
 const ASSUMED_REQUESTS: [(&str, i128); 2] = [("cpu", 100), ("memory", 200 << 20)];
 
 /// Amounts by resource name. *Units*: thousandths for `cpu`, whole units for all others.
@@ -39,14 +40,14 @@ impl Resources {
         }
     }
 
-    /// The amounts that are not zero.
+    /// Iterates over the resources whose amount is not zero.
     pub(crate) fn iter(&self) -> impl Iterator<Item = (&str, i128)> {
         let others = self.others.iter().map(|(name, amount)| (name.as_str(), *amount));
         let all = [("cpu", self.cpu), ("memory", self.memory)].into_iter().chain(others);
         all.filter(|(_, amount)| *amount != 0)
     }
 
-    /// Adds `more` so many times; -1 subtracts it.
+    /// Adds `more` multiplied by `times`. A factor of -1 subtracts it.
     pub(crate) fn add(&mut self, more: &Self, times: i64) {
         for (name, amount) in more.iter() {
             *self.entry(name) += amount * i128::from(times);
@@ -68,8 +69,8 @@ impl Resources {
     }
 }
 
-/// What a pod takes of its node. During a resize that is the largest of what the spec asks for,
-/// what the node has granted, and what is in effect.
+/// Returns the resources that a pod occupies on its node. During a resize, this is the maximum of
+/// the requested, the allocated and the actual amounts.
 pub(super) fn requests(pod: &Pod, spec: &PodSpec, for_scores: bool) -> Resources {
     let resize = pods::condition(pod, "PodResizePending");
     let is_infeasible = resize.is_some_and(|it| it.reason.as_deref() == Some("Infeasible"));
@@ -102,7 +103,8 @@ pub(super) fn requests(pod: &Pod, spec: &PodSpec, for_scores: bool) -> Resources
     total
 }
 
-/// The requests of a container as its spec has them, as granted, and as in effect.
+/// Returns a container's requests as specified, as allocated by the node, and as actually in
+/// effect.
 fn resize_stages<'a>(
     container: &'a Container,
     status: Option<&'a ContainerStatus>,
@@ -114,14 +116,15 @@ fn resize_stages<'a>(
     ]
 }
 
-/// The most that containers which run at the same time need together.
+/// Returns the peak total requests of the containers that run at the same time.
 fn peak(spec: &PodSpec, need: &dyn Fn(&Container) -> Resources) -> Resources {
     let (mut running, mut peak) = (Resources::default(), Resources::default());
     for container in spec.init_containers.iter().flatten() {
         let amounts = need(container);
         running.add(&amounts, 1);
         if !is_sidecar(container) {
-            // Other resources reach their peaks when the main containers run.
+            // Resources that this init container does not request reach their peak when the main
+            // containers run.
             for (name, _) in amounts.iter() {
                 *peak.entry(name) = running.get(name).max(peak.get(name));
             }

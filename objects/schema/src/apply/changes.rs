@@ -1,4 +1,4 @@
-//! What differs between two states of an object.
+//! Computes the fields that differ between two states of an object.
 
 use std::collections::BTreeMap;
 
@@ -9,18 +9,18 @@ use super::layout::{Layout, LayoutForm};
 use super::set::{FieldSet, Mask};
 use crate::Value;
 
-/// The fields that differ.
+/// The fields that differ between two states of an object.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Changes {
-    /// Those that only the old state has.
+    /// The fields that only the old state has.
     pub removed: FieldSet,
-    /// Those with another value.
+    /// The fields whose value changed.
     pub modified: FieldSet,
-    /// Those that only the new state has.
+    /// The fields that only the new state has.
     pub added: FieldSet,
 }
 
-/// In which of the sets a field itself is.
+/// The change to a field itself, as opposed to the fields nested in it.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum FieldMembership {
     Same,
@@ -30,12 +30,12 @@ enum FieldMembership {
 }
 
 impl Changes {
-    /// Whether nothing differs.
+    /// Returns whether no field differs.
     pub fn is_empty(&self) -> bool {
         self.removed.is_empty() && self.modified.is_empty() && self.added.is_empty()
     }
 
-    /// Passes over what a mask keeps back.
+    /// Drops the changes to fields that the mask excludes.
     pub fn keep(&mut self, mask: Mask) {
         for set in [&mut self.removed, &mut self.modified, &mut self.added] {
             set.keep(mask);
@@ -63,7 +63,7 @@ impl Changes {
     }
 }
 
-/// What differs between two objects of one layout.
+/// Returns the fields that differ between two objects of the same layout.
 ///
 /// *Errors*: a list has an element that cannot be distinguished from the others.
 pub fn changes(layout: Layout<'_>, old: &Value, new: &Value) -> Result<Changes, UnnamedElement> {
@@ -96,7 +96,7 @@ fn compare(
         (before, after) if before == after => {
             Ok((FieldMembership::Same, items(layout, after, old, new)?))
         }
-        // Something of another sort is there now.
+        // The value has changed its type, so all nested fields are replaced.
         _ => {
             let (removed, added) = (all_inside(layout, old)?, all_inside(layout, new)?);
             Ok((FieldMembership::Modified, Changes { removed, added, ..Changes::default() }))
@@ -135,7 +135,8 @@ fn members(layout: Layout<'_>, old: &Value, new: &Value) -> Result<Changes, Unna
     Ok(found)
 }
 
-/// The elements of a list by their names, with those that came again.
+/// The elements of a list by name. Each entry has the first element of that name and any
+/// duplicates.
 pub(super) type ElementsByName<'v> = BTreeMap<String, (&'v Value, Vec<&'v Value>)>;
 
 pub(super) fn by_name<'v>(
@@ -175,7 +176,7 @@ fn items(
                 }
                 (false, false) if before == item && before_again == again => {}
                 (false, false) => found.put(name, FieldMembership::Modified, Changes::default()),
-                // What was there twice has no fields of its own.
+                // A duplicated element counts as a single field without nested fields.
                 (false, true) => {
                     found.put_removed(name.clone(), FieldSet::default());
                     found.put_added(name, all_inside(element, item)?);
@@ -194,7 +195,7 @@ fn items(
     Ok(found)
 }
 
-/// All fields inside a value that only one of the states has.
+/// Returns all fields nested in a value that exists in only one of the two states.
 fn all_inside(layout: Layout<'_>, value: &Value) -> Result<FieldSet, UnnamedElement> {
     let mut all = FieldSet::default();
     match (layout.form(value), value) {

@@ -1,7 +1,8 @@
-//! The names of fields in a set: `f:` and a member's name, `k:` and the keys of an element, `v:`
-//! and a scalar, `i:` and a place in a list.
+//! The names of fields in a field set: `f:` plus a member's name, `k:` plus the keys of a list
+//! element, `v:` plus a scalar, and `i:` plus a list index.
 //!
-//! Invariant: one field has one name; JSON within names is written as Go writes it, keys sorted.
+//! Invariant: each field has exactly one name. JSON within names is written as Go writes it, with
+//! sorted keys.
 
 use serde_json::Map;
 use values::quote::{html_safe, quoted};
@@ -14,7 +15,7 @@ use crate::Value;
 #[error("{0}")]
 pub struct UnnamedElement(pub(super) String);
 
-/// The name of a member.
+/// Returns the field name for an object member.
 pub(super) fn member(name: &str) -> String {
     let mut text = String::with_capacity(name.len() + 2);
     text.push_str("f:");
@@ -22,7 +23,7 @@ pub(super) fn member(name: &str) -> String {
     text
 }
 
-/// The name of a list's element.
+/// Returns the field name for a list element.
 pub(super) fn of(
     list: Layout<'_>,
     form: LayoutForm<'_>,
@@ -72,7 +73,8 @@ fn keyed(
     Ok(json_name("k:", &Value::Object(named)))
 }
 
-/// Compat: Go escapes what HTML gives a meaning, and the same text must name the same element.
+/// Returns the prefix followed by the value as JSON. Compat: escapes HTML characters as Go does, so
+/// that an element has the same name in Engram and in Kubernetes.
 fn json_name(prefix: &str, value: &Value) -> String {
     let json = value.to_string();
     // Most names have nothing to escape.
@@ -105,7 +107,8 @@ pub enum FieldSetError {
     Index(#[from] std::num::ParseIntError),
 }
 
-/// Converts a name that another program wrote to our form; `None` if its prefix is unknown.
+/// Converts a field name that another program wrote to the canonical form. Returns `None` if its
+/// prefix is unknown.
 ///
 /// *Errors*: the name is malformed.
 pub(super) fn canonical(name: &str) -> Result<Option<String>, FieldSetError> {
@@ -126,7 +129,7 @@ pub(super) fn canonical(name: &str) -> Result<Option<String>, FieldSetError> {
     }
 }
 
-/// A name as a part of a path: `.spec`, `[name="c"]`, `[="v"]`, `[3]`.
+/// Formats a field name as a path segment: `.spec`, `[name="c"]`, `[="v"]`, `[3]`.
 pub(super) fn in_path(name: &str) -> String {
     let (sort, rest) = name.split_at_checked(2).unwrap_or(("", name));
     let json = || serde_json::from_str::<Value>(rest).unwrap_or_default();

@@ -1,6 +1,7 @@
-//! Why an object cannot be applied: in the words of the library that Kubernetes asks.
+//! Validates an applied object, with the error messages of `structured-merge-diff`, the library
+//! that Kubernetes uses.
 //!
-//! Invariant: an object without a fault can be merged.
+//! Invariant: an object that passes validation can be merged.
 
 use super::element;
 use super::layout::{Layout, LayoutForm, Scalar};
@@ -8,7 +9,7 @@ use crate::Value;
 use crate::decode::FINDINGS_BYTES_MAX;
 use crate::patch::{go_text, go_type};
 
-/// What is wrong with an applied object; `None` if nothing is.
+/// Validates an applied object. Returns the error message, or `None` if the object is valid.
 pub fn fault(layout: Layout<'_>, value: &Value) -> Option<String> {
     let mut search = FaultSearch::default();
     check(layout, value, &mut search);
@@ -72,7 +73,8 @@ fn check(layout: Layout<'_>, value: &Value, search: &mut FaultSearch) {
     }
 }
 
-/// Compat: each sort of scalar prints in its own way what is there instead.
+/// Returns the error for a value that is not of the expected scalar type. Compat: the message
+/// prints the actual value differently for each expected type.
 fn wrong_scalar(scalar: Scalar, value: &Value) -> Option<String> {
     let is_scalar = value.is_number() || value.is_string() || value.is_boolean();
     match scalar {
@@ -128,7 +130,7 @@ fn check_items(layout: Layout<'_>, list: &Value, items: &[Value], search: &mut F
     }
 }
 
-/// A value as Go's `%#v` prints it.
+/// Formats a value as Go's `%#v` does.
 fn go_syntax(value: &Value) -> String {
     match value {
         Value::Null => "interface {}(nil)".to_owned(),

@@ -1,8 +1,9 @@
-//! How the value at a place of an object is merged: by the types of Kubernetes, or by the value
-//! itself where no type is known.
+//! Describes how the value at each position in an object is merged: by its Kubernetes type, or by
+//! the value itself where no type is known.
 //!
-//! Invariant: a layout is as small as a few pointers, and is made again for each place that a walk
-//! enters. A source of other types is one more variant; the walks know none of them.
+//! Invariant: a layout is as small as a few pointers, and is created anew for each position that a
+//! traversal enters. A new source of types needs only a new variant; the traversals do not depend
+//! on the variants.
 
 use std::borrow::Cow;
 
@@ -11,55 +12,56 @@ use crate::openapi::default_of;
 use crate::structural::StructuralSchema;
 use crate::types::{Field, ListType, MapType, Name, RawForm, Schema, Shape, TypeId};
 
-/// What stands at a place.
+/// How a value is divided into separately owned fields.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum LayoutForm<'s> {
-    /// One value, which has one set of owners.
+    /// An atomic value, which has one set of owners.
     Whole,
-    /// Members with owners of their own.
+    /// An object whose members are owned separately.
     Members,
-    /// Scalars that are there once each.
+    /// A list of unique scalars.
     Set,
-    /// Elements that are identified by the values of these members.
+    /// A list whose elements are identified by the values of these members.
     Keyed(&'s [Name]),
 }
 
-/// The layout of a place.
+/// The type information that determines how the value at a position in an object is merged.
 #[derive(Clone, Copy, Debug)]
 pub enum Layout<'s> {
     /// A struct of a schema.
     Type(&'s Schema, TypeId),
-    /// A member of one.
+    /// A field of a struct of a schema.
     Field(&'s Schema, &'s Field),
     /// An element of a list or map of a schema.
     Element(&'s Schema, &'s Shape),
-    /// A custom resource: its type knows the metadata, the structural schema all else.
+    /// A custom resource. The type describes the metadata, and the structural schema describes
+    /// everything else.
     Custom(&'s Schema, TypeId, &'s StructuralSchema),
-    /// A place inside one.
+    /// A position inside a custom resource, described by its structural schema.
     Structural(&'s StructuralSchema),
-    /// Anything: objects by their members, all else as a whole.
+    /// A value of unknown type. Objects are merged by member, and all other values are atomic.
     Free,
-    /// One value, whatever it holds.
+    /// An atomic value, whatever it contains.
     Whole,
 }
 
-/// What a scalar must be.
+/// The required type of a scalar.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Scalar {
     Text,
     Number,
     Bool,
-    /// Any of them.
+    /// A string, a number or a boolean.
     Any,
 }
 
 impl<'s> Layout<'s> {
-    /// How a value is merged that stands here.
+    /// Returns how a value at this position is merged.
     pub fn form(self, value: &Value) -> LayoutForm<'s> {
         match self {
             Self::Type(schema, id) => members_unless(schema.get(id).map),
             Self::Custom(..) => LayoutForm::Members,
-            // A set of fields is walked without the values.
+            // Check the schema's type too, because a field set is traversed without the values.
             Self::Structural(schema) if schema.kind() == "array" || value.is_array() => {
                 match schema.list_type() {
                     ListType::Set => LayoutForm::Set,
@@ -86,9 +88,11 @@ impl<'s> Layout<'s> {
         }
     }
 
-    /// Whether anything may stand here, so that the value alone says how it is merged.
+    /// Returns whether any value is allowed here, so that the value alone determines how it is
+    /// merged.
     ///
-    /// Compat: OpenAPI says so of the fields that hold any JSON, except for those of whole objects.
+    /// Compat: OpenAPI declares this for the fields that hold arbitrary JSON, except for the fields
+    /// that hold whole objects.
     pub(super) fn is_free(self) -> bool {
         match self.shape() {
             Some((_, shape)) => {
@@ -98,8 +102,8 @@ impl<'s> Layout<'s> {
         }
     }
 
-    /// The layout of a member, and whether the type declares it; `None` where the type knows no
-    /// such member.
+    /// Returns the layout of a member and whether the type declares it, or `None` if the type
+    /// allows no such member.
     pub fn member(self, name: &str) -> Option<(Layout<'s>, bool)> {
         match self.shape() {
             Some((schema, Shape::Object(id))) => Self::Type(schema, *id).member(name),
@@ -130,7 +134,7 @@ impl<'s> Layout<'s> {
         }
     }
 
-    /// The layout of the elements of a list.
+    /// Returns the layout of the elements of a list.
     #[must_use]
     pub fn element(self) -> Layout<'s> {
         match self.shape() {
@@ -145,7 +149,7 @@ impl<'s> Layout<'s> {
         }
     }
 
-    /// What a key member of an element is when the element does not say.
+    /// Returns the default value of a key field, for a list element that omits the field.
     pub(super) fn default_of(self, key: &str) -> Option<Cow<'s, Value>> {
         match self.member(key)? {
             (Self::Field(_, field), _) => match &field.default {
@@ -157,7 +161,7 @@ impl<'s> Layout<'s> {
         }
     }
 
-    /// The required scalar type, if there is one.
+    /// Returns the required scalar type, if any.
     pub(super) fn scalar(self) -> Option<Scalar> {
         if let Self::Structural(schema) = self {
             return match schema.kind() {
@@ -203,8 +207,8 @@ fn members_unless(map: MapType) -> LayoutForm<'static> {
     if map == MapType::Atomic { LayoutForm::Whole } else { LayoutForm::Members }
 }
 
-/// Compat: where OpenAPI says nothing of server-side apply, it is merged as a strategic merge patch
-/// merges it.
+/// Returns how a list field is merged. Compat: if OpenAPI specifies no list type, the field's
+/// strategic merge patch settings apply.
 fn list_form(field: &Field) -> LayoutForm<'_> {
     match &field.list {
         ListType::Atomic => LayoutForm::Whole,

@@ -6,7 +6,7 @@ use super::element::{self, UnnamedElement};
 use super::layout::{Layout, LayoutForm};
 use crate::Value;
 
-/// Merges an applied value into a live one; fields that the applied value omits stay.
+/// Merges an applied value into a live value. Fields that the applied value omits are kept.
 ///
 /// *Errors*: a list has an element that cannot be distinguished from the others.
 pub fn merge(layout: Layout<'_>, live: &mut Value, applied: &Value) -> Result<(), UnnamedElement> {
@@ -29,7 +29,7 @@ pub fn merge(layout: Layout<'_>, live: &mut Value, applied: &Value) -> Result<()
         {
             *items = merged_list(layout, form, std::mem::take(items), applied)?;
         }
-        // Compat: null says nothing of what has parts.
+        // Compat: an applied null leaves a non-empty, non-atomic map or list unchanged.
         (LayoutForm::Members, Value::Object(members), Value::Null) if !members.is_empty() => {}
         (LayoutForm::Set | LayoutForm::Keyed(_), Value::Array(items), Value::Null)
             if !items.is_empty() => {}
@@ -38,13 +38,13 @@ pub fn merge(layout: Layout<'_>, live: &mut Value, applied: &Value) -> Result<()
     Ok(())
 }
 
-/// An element of a merged list, by its place in one of the two.
+/// The origin of an element of a merged list: an index into the live list or into the applied list.
 enum ElementSource {
     Live(usize),
     Applied(usize),
 }
 
-/// The elements of both lists, those that both have merged.
+/// Returns the elements of both lists, merging the elements that occur in both.
 fn merged_list(
     layout: Layout<'_>,
     form: LayoutForm<'_>,
@@ -80,12 +80,12 @@ fn merged_list(
     Ok(merged)
 }
 
-/// The order of a merged list: what is applied comes in its own order, everything else keeps its
-/// place between those that it stood between.
+/// Returns the order of a merged list. Applied elements keep their applied order, and every other
+/// element keeps its position between its neighbors.
 fn order(live: &[String], applied: &[String]) -> Vec<ElementSource> {
     let known: HashSet<&str> = live.iter().map(String::as_str).collect();
     let wanted: HashSet<&str> = applied.iter().map(String::as_str).collect();
-    // Those of both lists that are still to come.
+    // The remaining names that occur in both lists.
     let mut both = applied.iter().filter(|name| known.contains(name.as_str())).peekable();
     let mut done = HashSet::new();
     let mut order = Vec::with_capacity(live.len() + applied.len());

@@ -1,12 +1,12 @@
 //! The pure part of server-side apply: field ownership and merging.
 //!
-//! [`FieldSet`] is a set of fields in the form in which `metadata.managedFields` carries them.
-//! [`Layout`] describes how each place in an object is merged; everything else walks an object by
-//! it: [`changes`] compares two states, [`fields_of`] names the fields of one, [`merge()`] and
-//! [`prune`] change one, [`fault`] says why one cannot be applied.
+//! [`FieldSet`] is a set of fields in the format of `metadata.managedFields`. [`Layout`] describes
+//! how each position in an object is merged, and guides all traversals: [`changes`] compares two
+//! states, [`fields_of`] lists the fields of an object, [`merge()`] and [`prune`] modify an object,
+//! and [`fault`] reports why an object cannot be applied.
 //!
-//! Invariants: a value is walked once, as deep as it is (decoding bounds that); no walk panics on a
-//! value that does not fit its type. Must not know: managers, versions, requests.
+//! Invariants: a value is traversed once, to its full depth (which decoding bounds). No traversal
+//! panics on a value that does not match its type. Must not know: managers, versions, requests.
 //!
 //! *Source*: the semantics of `structured-merge-diff`, as kube-apiserver 1.37 uses it.
 

@@ -1,4 +1,4 @@
-//! The fields of a value, and sets of fields seen by the layout of an object.
+//! Computes the field set of a value, and adjusts field sets to the layout of an object.
 
 use super::changes::by_name;
 use super::element::{self, UnnamedElement};
@@ -6,7 +6,7 @@ use super::layout::{Layout, LayoutForm};
 use super::set::{FieldSet, SetNode};
 use crate::Value;
 
-/// The fields that an applier owns: its values, list elements and map entries, but not the
+/// Returns the fields that an applier owns: its values, list elements and map entries, but not the
 /// enclosing structs.
 ///
 /// *Errors*: a list has an element that cannot be distinguished from the others.
@@ -14,7 +14,7 @@ pub fn fields_of(layout: Layout<'_>, value: &Value) -> Result<FieldSet, UnnamedE
     inside(layout, value).map(|(_, fields)| fields)
 }
 
-/// Whether a value is a field itself, and the fields inside it.
+/// Returns whether a value is itself a field, and the fields nested in it.
 fn inside(layout: Layout<'_>, value: &Value) -> Result<(bool, FieldSet), UnnamedElement> {
     let mut fields = FieldSet::default();
     match (layout.form(value), value) {
@@ -41,7 +41,7 @@ fn inside(layout: Layout<'_>, value: &Value) -> Result<(bool, FieldSet), Unnamed
     Ok((false, fields))
 }
 
-/// The set, with the structs in it that lie around its fields.
+/// Returns the set extended by the declared struct fields that enclose its fields.
 #[must_use]
 pub fn with_named_fields(layout: Layout<'_>, fields: &FieldSet) -> FieldSet {
     named(layout, fields.root())
@@ -56,15 +56,15 @@ fn named(layout: Layout<'_>, fields: SetNode<'_>) -> FieldSet {
     all
 }
 
-/// The set as it is when what was merged by its parts once is one value now; none if nothing in it
-/// changes.
+/// Adapts the set to types that have become atomic: ownership of a part becomes ownership of the
+/// whole value. Returns `None` if nothing changes.
 #[must_use]
 pub fn settled(layout: Layout<'_>, fields: &FieldSet) -> Option<FieldSet> {
     let root = fields.root();
     has_divided(layout, root).then(|| undivided(layout, root))
 }
 
-/// Whether parts of one value are in the set.
+/// Returns whether the set contains parts of an atomic value.
 fn has_divided(layout: Layout<'_>, fields: SetNode<'_>) -> bool {
     fields.nodes().any(|(name, node)| {
         let (inside, _) = entered(layout, name);
@@ -84,15 +84,15 @@ fn undivided(layout: Layout<'_>, fields: SetNode<'_>) -> FieldSet {
     all
 }
 
-/// Whether a map or list has owners as a whole.
+/// Returns whether the layout is an atomic map or list.
 fn is_one_value(layout: Layout<'_>) -> bool {
     (layout.is_map() || layout.is_list()) && layout.form(&Value::Null) == LayoutForm::Whole
 }
 
-/// The layout of a field of a set by its name, and whether a type declares it.
+/// Returns the layout for a field name in a set, and whether a type declares the field.
 fn entered<'s>(layout: Layout<'s>, name: &str) -> (Layout<'s>, bool) {
     match name.strip_prefix("f:") {
-        // What no type knows any more is left as it is.
+        // A field that the type does not know any more is left unchanged.
         Some(member) => layout.member(member).unwrap_or((Layout::Free, false)),
         None => (layout.element(), false),
     }

@@ -1,11 +1,11 @@
-//! Taking fields out of an object.
+//! Removes fields from an object.
 
 use super::element;
 use super::layout::{Layout, LayoutForm};
 use super::set::{FieldSet, SetNode};
 use crate::Value;
 
-/// Takes the fields of a set out of a value. A map or list that nothing is left of becomes null.
+/// Removes the fields of a set from a value. A map or list that ends up empty becomes null.
 pub fn prune(layout: Layout<'_>, value: &mut Value, fields: &FieldSet) {
     take_out(layout, value, fields.root());
 }

@@ -1,36 +1,37 @@
-//! A set of fields in the form of `FieldsV1`: an object whose members are the names of fields, each
-//! with the set of what is inside it.
+//! A set of fields in the `FieldsV1` format: a JSON object that maps each field name to the set of
+//! its nested fields.
 //!
-//! A field that is in the set itself has an empty object, or a member `.` beside others. So a set
-//! is stored, returned and compared without conversion, and unchanged entries cost nothing.
+//! A field that is itself in the set has an empty object, or a member `.` next to its nested
+//! fields. A set is therefore stored, returned and compared without conversion, and unchanged
+//! entries cost nothing.
 //!
-//! Invariant: a field is there only if it or something inside it is in the set.
+//! Invariant: a field has an entry only if the field or a nested field is in the set.
 
 use serde_json::Map;
 
 use super::element::{self, FieldSetError};
 use crate::Value;
 
-/// In a field's object: the field itself is in the set, too.
+/// The key in a field's object which marks that the field itself is in the set too.
 const SELF: &str = ".";
 
 /// A set of fields.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct FieldSet(Map<String, Value>);
 
-/// Which fields a write may own.
+/// A filter for the fields that a write may own.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Mask {
-    /// All but these and what is inside them. Paths as `spec.replicas`.
+    /// All fields except these paths and their nested fields. A path has the form `spec.replicas`.
     Without(&'static [&'static str]),
-    /// Only these and what is inside them. `*` stands for any field.
+    /// Only these paths and their nested fields. `*` matches any field.
     Only(&'static [&'static str]),
 }
 
 impl FieldSet {
-    /// Reads what a client wrote.
+    /// Parses a field set that a client wrote.
     ///
-    /// *Errors*: it is not a set of fields.
+    /// *Errors*: the value is not a valid field set.
     pub fn read(fields: &Value) -> Result<Self, FieldSetError> {
         let Value::Object(members) = fields else {
             return if fields.is_null() {
@@ -48,7 +49,7 @@ impl FieldSet {
         Ok(Self(set))
     }
 
-    /// A set that this module wrote.
+    /// Wraps a field set that this module wrote, without validating it.
     pub fn of_own(fields: Value) -> Self {
         match fields {
             Value::Object(members) => Self(members),
@@ -56,17 +57,17 @@ impl FieldSet {
         }
     }
 
-    /// The set as it is stored.
+    /// Returns the set in its stored form.
     pub fn into_value(self) -> Value {
         Value::Object(self.0)
     }
 
-    /// Whether it has no field.
+    /// Returns whether the set has no fields.
     pub fn is_empty(&self) -> bool {
         self.0.is_empty()
     }
 
-    /// Puts in a field by its name, and what is inside it.
+    /// Inserts a field by name, together with its nested fields.
     pub(super) fn put(&mut self, name: String, is_member: bool, inner: FieldSet) {
         if !is_member && inner.is_empty() {
             return;
@@ -79,12 +80,13 @@ impl FieldSet {
         }
     }
 
-    /// The set as what is inside of the whole object.
+    /// Returns the node for the whole object, whose children are the set's top-level fields.
     pub(super) fn root(&self) -> SetNode<'_> {
         SetNode(&self.0)
     }
 
-    /// Whether a field is in the set. The path is made of members: `["spec", "replicas"]`.
+    /// Returns whether a field is in the set. The path consists of member names: `["spec",
+    /// "replicas"]`.
     pub fn has(&self, path: &[&str]) -> bool {
         let Some((last, before)) = path.split_last() else { return false };
         let mut members = &self.0;
@@ -97,7 +99,7 @@ impl FieldSet {
         members.get(&element::member(last)).is_some_and(is_member)
     }
 
-    /// The set of one field.
+    /// Returns a set that contains only the field at `path`.
     #[must_use]
     pub fn of_path(path: &[&str]) -> Self {
         path.iter().rev().enumerate().fold(Self::default(), |inner, (depth, name)| {
@@ -119,18 +121,19 @@ impl FieldSet {
         }
     }
 
-    /// Takes out the fields of another set; what is inside them stays.
+    /// Removes the fields of another set. Their nested fields stay unless the other set has them
+    /// too.
     pub fn take(&mut self, other: &FieldSet) {
         take(&mut self.0, &other.0);
     }
 
-    /// The fields that are in both sets.
+    /// Returns the fields that are in both sets.
     #[must_use]
     pub fn shared(&self, other: &FieldSet) -> FieldSet {
         Self(shared(&self.0, &other.0))
     }
 
-    /// Keeps only what a mask lets through.
+    /// Keeps only the fields that the mask allows.
     pub fn keep(&mut self, mask: Mask) {
         match mask {
             Mask::Without(paths) => {
@@ -148,8 +151,8 @@ impl FieldSet {
         }
     }
 
-    /// The paths of all fields, as refusals name them: `.spec.containers[name="c"].image`. Those of
-    /// one level stand before what is inside of them.
+    /// Returns the paths of all fields as they appear in error messages:
+    /// `.spec.containers[name="c"].image`. The fields of one level come before their nested fields.
     /// The list ends when its text has used up `bytes_left`.
     pub fn paths(&self, bytes_left: &mut usize) -> Vec<String> {
         let mut paths = Vec::new();
@@ -163,23 +166,23 @@ impl FieldSet {
 pub(super) struct SetNode<'a>(&'a Map<String, Value>);
 
 impl<'a> SetNode<'a> {
-    /// The fields inside it, with their names.
+    /// Returns the nested fields with their names.
     pub(super) fn nodes(self) -> impl Iterator<Item = (&'a str, SetNode<'a>)> {
         let inner = self.0.iter().filter(|(name, _)| *name != SELF);
         inner.filter_map(|(name, value)| Some((name.as_str(), SetNode(value.as_object()?))))
     }
 
-    /// A field inside it, by its name.
+    /// Returns a nested field by name.
     pub(super) fn node(self, name: &str) -> Option<SetNode<'a>> {
         self.0.get(name)?.as_object().map(SetNode)
     }
 
-    /// Whether the field itself is in the set.
+    /// Returns whether the field itself is in the set.
     pub(super) fn is_member(self) -> bool {
         self.0.is_empty() || self.0.contains_key(SELF)
     }
 
-    /// Whether something inside it is in the set.
+    /// Returns whether any nested field is in the set.
     pub(super) fn has_inner(self) -> bool {
         self.0.keys().any(|name| name != SELF)
     }
@@ -214,7 +217,8 @@ fn unite_nodes(there: &mut Value, other: &Value) {
 }
 
 fn take(from: &mut Map<String, Value>, other: &Map<String, Value>) {
-    // One large set is taken from the small sets of many owners, so the smaller side is walked.
+    // Iterate over the smaller set, because one large set is subtracted from the small sets of many
+    // owners.
     let named: Vec<(&String, &Value)> = if from.len() < other.len() {
         from.keys().filter_map(|name| other.get_key_value(name)).collect()
     } else {
@@ -253,7 +257,7 @@ fn shared(one: &Map<String, Value>, other: &Map<String, Value>) -> Map<String, V
     both
 }
 
-/// Takes out a field with all that is inside it.
+/// Removes a field with all its nested fields.
 fn cut(from: &mut Map<String, Value>, path: &[&str]) {
     let Some((first, rest)) = path.split_first() else { return };
     let name = element::member(first);

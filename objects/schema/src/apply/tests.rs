@@ -1,4 +1,4 @@
-//! What kube-apiserver 1.37.0 makes of the same objects.
+//! Tests for server-side apply. The expected results match kube-apiserver 1.37.0.
 
 use serde_json::json;
 

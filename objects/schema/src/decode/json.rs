@@ -1,8 +1,8 @@
-//! The JSON reader: one pass over the bytes, error texts as Go's `encoding/json` words them.
+//! A single-pass JSON parser with the error messages of Go's `encoding/json`.
 //!
-//! Invariant: `at` never passes the end, and every loop moves it on. It is our own because clients
-//! see the texts, duplicates must be found with their paths, and Go's leniency about text that is
-//! no UTF-8 has to be matched.
+//! Invariant: `at` never passes the end of the input, and every loop advances it. Engram has its
+//! own parser because clients see the messages, duplicate keys must be reported with their paths,
+//! and invalid UTF-8 must be tolerated as in Go.
 
 use serde_json::{Map, Number};
 use values::quote::{quoted, quoted_byte};
@@ -43,10 +43,11 @@ struct JsonReader<'a> {
     depth: usize,
     objects: usize,
     limits: Limits,
-    /// Where the value being read stands: the keys and indexes of the containers around it.
+    /// The path of the current value: the keys and indexes of the enclosing containers.
     path: Vec<JsonStep>,
     duplicates: Vec<String>,
-    /// The size of all reports of duplicates, including those that repeat an earlier report.
+    /// The total size of all duplicate key warnings, including warnings that repeat an earlier
+    /// warning.
     reported_bytes: usize,
     /// The first number that overflows a float. It is reported only if the rest is valid.
     too_large: Option<String>,
@@ -114,7 +115,7 @@ impl JsonReader<'_> {
             }
             self.at += 1;
             self.skip_space();
-            // Order: a duplicate is reported before those inside its value.
+            // Order: a duplicate key is reported before the duplicates inside its value.
             if object.contains_key(&key) {
                 self.report_duplicate(&key);
             }
@@ -145,7 +146,8 @@ impl JsonReader<'_> {
         Ok(())
     }
 
-    /// The value under `key`. Only containers need to know where they stand.
+    /// Parses the value of the member `key`. The path is extended only for arrays and objects,
+    /// which can contain duplicate keys.
     fn member(&mut self, key: &str) -> Result<Value, DecodeError> {
         if !matches!(self.peek(), Some(b'{' | b'[')) {
             return self.value();
@@ -225,7 +227,7 @@ impl JsonReader<'_> {
         }))
     }
 
-    /// One digit at least.
+    /// Consumes one or more digits.
     fn digits(&mut self, context: &str) -> Result<(), DecodeError> {
         if !self.peek().is_some_and(|byte| byte.is_ascii_digit()) {
             return Err(self.unexpected_in_token(context));
@@ -292,8 +294,9 @@ impl JsonReader<'_> {
         Ok(unit)
     }
 
-    /// The character of a UTF-16 unit, together with the low surrogate escaped after a high one.
-    /// A surrogate alone becomes U+FFFD, and what follows it is read for itself.
+    /// Converts a UTF-16 code unit to a character, consuming the escaped low surrogate that follows
+    /// a high surrogate. A lone surrogate becomes U+FFFD, and the input after it is parsed
+    /// normally.
     fn scalar(&mut self, unit: u32) -> char {
         if (0xd800..0xdc00).contains(&unit)
             && let Some(low) = self.low_surrogate_ahead()
@@ -343,7 +346,7 @@ impl JsonReader<'_> {
         }
     }
 
-    /// The byte here cannot stand where white space could.
+    /// Returns the error for an unexpected byte or end of input between tokens.
     fn unexpected(&self, context: &str) -> DecodeError {
         DecodeError::Json(match self.peek() {
             Some(byte) => format!("invalid character {} {context}", quoted_byte(byte)),
@@ -351,15 +354,15 @@ impl JsonReader<'_> {
         })
     }
 
-    /// The byte here cannot stand inside a token. Compat: Go's scanner reads the end of the input
-    /// as a space, so the error for a truncated token names a space.
+    /// Returns the error for an unexpected byte inside a token. Compat: Go's scanner reads the end
+    /// of the input as a space, so the error for a truncated token names a space.
     fn unexpected_in_token(&self, context: &str) -> DecodeError {
         let byte = self.peek().unwrap_or(b' ');
         DecodeError::Json(format!("invalid character {} {context}", quoted_byte(byte)))
     }
 }
 
-/// A number, unless it is too large for a float.
+/// Parses a number. Returns `None` if it is too large for a float.
 fn number(text: &str, integer: bool) -> Option<Value> {
     if integer {
         if let Ok(number) = text.parse::<i64>() {
@@ -372,7 +375,7 @@ fn number(text: &str, integer: bool) -> Option<Value> {
     Number::from_f64(text.parse().ok()?).map(Value::Number)
 }
 
-/// Sets `key`, merging objects into what a duplicate has left there.
+/// Sets `key`. If both the old and the new value of a duplicate key are objects, merges them.
 fn merge(object: &mut Map<String, Value>, key: String, value: Value) {
     match (object.get_mut(&key), value) {
         (Some(Value::Object(old)), Value::Object(new)) => {
@@ -387,7 +390,7 @@ fn merge(object: &mut Map<String, Value>, key: String, value: Value) {
     }
 }
 
-/// Appends bytes as text, with one U+FFFD for every byte that belongs to no character.
+/// Appends bytes as text, with one U+FFFD for every byte of invalid UTF-8.
 fn push_lossy(text: &mut String, bytes: &[u8]) {
     for chunk in bytes.utf8_chunks() {
         text.push_str(chunk.valid());

@@ -1,11 +1,11 @@
-//! The YAML reader: events of the parser, loaded into a value tree the way `sigs.k8s.io/yaml` does.
+//! Loads YAML parser events into a value tree the way `sigs.k8s.io/yaml` does.
 //!
-//! Invariants: every value that an alias stands for is paid for by the limits before it is copied;
-//! so is every value kept for aliases to come. Loading recurses no deeper than `depth_max`.
+//! Invariants: the value of an alias is counted against the limits before it is copied, and so is
+//! every value that is kept for an anchor. Loading recurses no deeper than `depth_max`.
 //!
-//! It reads events of the parser under serde-saphyr instead of deserializing, because warnings name
-//! the line of a duplicate key, merge keys count as duplicates, and the types of plain scalars are
-//! those of go-yaml.
+//! The loader reads events from serde-saphyr's parser instead of deserializing, because warnings
+//! name the line of a duplicate key, merge keys count as duplicates, and plain scalars must get the
+//! types that go-yaml gives them.
 
 use std::borrow::Cow;
 use std::collections::HashMap;
@@ -20,7 +20,7 @@ use super::{DecodeError, DecodedDocument, Limits, too_many_objects};
 use crate::Value;
 use crate::size::memory_bytes;
 
-/// The most memory for the values that anchors name, in bytes.
+/// The maximum memory for the values of all anchors, in bytes.
 const KEPT_BYTES_MAX: usize = 32 << 20;
 
 /// Reads the first document of a stream.
@@ -95,7 +95,7 @@ fn utf_16(bytes: &[u8], unit: fn([u8; 2]) -> u16) -> Result<String, DecodeError>
     if rest.is_empty() { Ok(text) } else { Err(failure("incomplete UTF-16 character")) }
 }
 
-/// What go-yaml gives up with.
+/// Builds an error in go-yaml's format.
 fn failure(text: impl std::fmt::Display) -> DecodeError {
     DecodeError::Yaml(format!("yaml: {text}"))
 }
@@ -109,7 +109,7 @@ struct Loader<'a> {
     text: &'a str,
     limits: Limits,
     depth: usize,
-    /// Values loaded, those that aliases stand for among them.
+    /// The number of values loaded so far, including the values expanded from aliases.
     nodes: usize,
     alias_nodes: usize,
     objects: usize,
@@ -121,7 +121,7 @@ struct Loader<'a> {
     duplicates: Vec<String>,
 }
 
-/// The value and cost of an alias.
+/// An anchored value, and the cost of each alias to it.
 struct Anchor {
     value: Value,
     nodes: usize,
@@ -131,7 +131,7 @@ struct Anchor {
 }
 
 impl Loader<'_> {
-    /// The next event that is part of the document, with its line.
+    /// Returns the next event that is part of the document, with its line number.
     fn next(&mut self) -> Result<(Event<'static>, usize), DecodeError> {
         loop {
             let (event, span) = match self.parser.next_event() {
@@ -179,7 +179,8 @@ impl Loader<'_> {
             _ => (Value::Null, 0),
         };
         if anchor != 0 {
-            // Anchors within anchors are kept several times over.
+            // A nested anchor's value is stored again in each enclosing anchor, so count the memory
+            // of every copy.
             self.kept_bytes += memory_bytes(&value);
             self.kept_nodes += self.nodes - nodes;
             if self.kept_bytes > KEPT_BYTES_MAX || self.kept_nodes > self.limits.nodes_max {
@@ -271,8 +272,8 @@ impl Loader<'_> {
         Ok(self.anchors.get(&id).map(|anchor| anchor.value.clone()).unwrap_or_default())
     }
 
-    /// Compat: go-yaml lets 99 of 100 values of a small document come from aliases, 10 of 100 of a
-    /// large one, and a part between for those in between.
+    /// Returns whether too many values come from aliases. Compat: go-yaml allows 99% in a small
+    /// document and 10% in a large document, and interpolates between those sizes.
     fn mostly_aliases(&self) -> bool {
         const SMALL: f64 = 400_000.0;
         const LARGE: f64 = 4_000_000.0;
@@ -319,7 +320,8 @@ fn scalar(text: &str, style: ScalarStyle, tag: Option<&Tag>) -> Result<Value, De
     yaml_scalar::value(text, kind).map_err(DecodeError::Yaml)
 }
 
-/// Adds the members of one mapping or of several, of which the first counts most.
+/// Applies a merge key (`<<`): adds the members of one mapping or of a list of mappings, in which
+/// earlier mappings take precedence.
 fn merge(object: &mut Map<String, Value>, value: Value) -> Result<(), DecodeError> {
     match value {
         Value::Object(members) => object.extend(members),
@@ -333,7 +335,7 @@ fn merge(object: &mut Map<String, Value>, value: Value) -> Result<(), DecodeErro
     Ok(())
 }
 
-/// A key as JSON has it, and as a warning shows it.
+/// Returns a mapping key as a JSON key, and as it is displayed in a warning.
 fn key_name(key: Value, value: &Value) -> Result<(String, String), DecodeError> {
     match key {
         Value::String(text) => {
@@ -352,7 +354,7 @@ fn key_name(key: Value, value: &Value) -> Result<(String, String), DecodeError> 
     }
 }
 
-/// A value as Go's `%#v` prints it.
+/// Formats a value as Go's `%#v` does.
 fn go_syntax(value: &Value) -> String {
     match value {
         Value::Null => "interface {}(nil)".to_owned(),

@@ -1,11 +1,12 @@
-//! Errors for invalid YAML, worded as go-yaml does where both parsers find the same fault.
+//! Error messages for invalid YAML. They match go-yaml's messages where both parsers detect the
+//! same error.
 //!
-//! Compat: go-yaml counts lines from zero, adds one for faults of its scanner and none for those of
-//! its parser, and names no line zero.
+//! Compat: go-yaml counts lines from zero, adds one for scanner errors but not for parser errors,
+//! and omits the line number if it is zero.
 
 use granit_parser::{ErrorKind, ScanError};
 
-/// The text of an error, without its `yaml: `.
+/// Returns the message for an error, without the `yaml: ` prefix.
 pub(super) fn of(error: &ScanError, text: &str) -> String {
     let line = error.marker().line();
     let last_line = text.matches('\n').count() + 1;
@@ -32,12 +33,12 @@ pub(super) fn of(error: &ScanError, text: &str) -> String {
     }
 }
 
-/// The text up to where an error was found.
+/// Returns the input before the position of an error.
 fn before<'a>(error: &ScanError, text: &'a str) -> &'a str {
     error.marker().byte_offset().and_then(|at| text.get(..at)).unwrap_or(text)
 }
 
-/// The words for faults that go-yaml's parser finds.
+/// Returns the message for an error that go-yaml's parser detects.
 fn of_parser(kind: &ErrorKind, before: &str) -> Option<&'static str> {
     Some(match kind {
         ErrorKind::ExpectedNodeContent
@@ -60,7 +61,8 @@ fn of_parser(kind: &ErrorKind, before: &str) -> Option<&'static str> {
     })
 }
 
-/// The words for faults that go-yaml's scanner finds; other faults in the words of ours.
+/// Returns the message for an error that go-yaml's scanner detects. Other errors keep the message
+/// of Engram's YAML parser.
 fn of_scanner(kind: &ErrorKind) -> String {
     let words = match kind {
         ErrorKind::MappingValueNotAllowed
@@ -88,7 +90,7 @@ fn of_scanner(kind: &ErrorKind) -> String {
     words.to_owned()
 }
 
-/// The words for a document that is nested too deep.
+/// Returns the message for a document that is nested too deeply.
 pub(super) fn too_deep(line: usize, depth_max: usize) -> String {
     scanner(line, &format!("exceeded max depth of {depth_max}"))
 }
@@ -101,7 +103,8 @@ fn parser(line: usize, problem: &str) -> String {
     scanner(line.saturating_sub(1), problem)
 }
 
-/// What is missing in a flow collection: a value where one was begun, else the separator.
+/// Returns the message for an unfinished flow collection: a missing value if a value was expected,
+/// or else a missing separator.
 fn in_flow(before: &str, open: char) -> &'static str {
     match (needs_value(before), open) {
         (true, _) => "did not find expected node content",
@@ -114,8 +117,8 @@ fn needs_value(before: &str) -> bool {
     before.trim_end().is_empty() || before.trim_end().ends_with(['[', '{', ',', ':'])
 }
 
-/// The last bracket that is not closed again. Quotes are not looked at: the words may be those of
-/// the other bracket then.
+/// Returns the last bracket that is not closed. Quoting is ignored, so a bracket inside a string
+/// can lead to the message for the wrong kind of bracket.
 fn innermost_open(text: &str) -> char {
     let mut closed = 0;
     for c in text.chars().rev() {

@@ -1,16 +1,16 @@
-//! What scalars of YAML mean: the types of YAML 1.1 as go-yaml knows them, brought into JSON.
+//! Converts YAML scalars to JSON values, with the YAML 1.1 types as go-yaml resolves them.
 //!
-//! Invariant: what a plain scalar means depends on its text alone. Dates stay texts.
+//! Invariant: the type of a plain scalar depends only on its text. Dates stay strings.
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 
 use crate::Value;
 
-/// What a scalar's tag says of its type.
+/// The type that a scalar's tag specifies.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub(super) enum ScalarKind {
-    /// Plain and without a tag: its text determines the type.
+    /// A plain scalar without a tag, whose text determines its type.
     Untagged,
     Text,
     Bool,
@@ -22,7 +22,7 @@ pub(super) enum ScalarKind {
 }
 
 impl ScalarKind {
-    /// The type of a tag of YAML's own; all that are not known leave a text.
+    /// Returns the type for the suffix of a standard YAML tag. An unknown tag means a string.
     pub(super) fn of_suffix(suffix: &str) -> Self {
         match suffix {
             "bool" => Self::Bool,
@@ -48,7 +48,7 @@ impl ScalarKind {
     }
 }
 
-/// What a plain scalar is by its text.
+/// The value of a plain scalar, as resolved from its text.
 enum Plain {
     Text,
     Null,
@@ -57,7 +57,7 @@ enum Plain {
     Float(f64),
 }
 
-/// The value of a scalar, or the whole text of the error.
+/// Converts a scalar to a JSON value, or returns the complete error message.
 pub(super) fn value(text: &str, kind: ScalarKind) -> Result<Value, String> {
     if kind == ScalarKind::Text {
         return Ok(Value::from(text));
@@ -93,7 +93,7 @@ pub(super) fn value(text: &str, kind: ScalarKind) -> Result<Value, String> {
     }
 }
 
-/// A float as Go writes it to JSON and reads it again: whole ones become integers.
+/// Converts a float as a round trip through JSON does in Go: whole numbers become integers.
 fn json_float(float: f64) -> Result<Value, String> {
     if !float.is_finite() {
         let shown = match float {
@@ -104,7 +104,8 @@ fn json_float(float: f64) -> Result<Value, String> {
         return Err(format!("json: unsupported value: {shown}"));
     }
     if float.fract() == 0.0 && float.abs() < 1e21 {
-        // The shortest digits, as Go writes them: beyond 2^53 they are not those of the float.
+        // Use the shortest decimal form, as Go does. Above 2^53, it differs from the float's exact
+        // value.
         if let Ok(integer) = float.to_string().parse::<i64>() {
             return Ok(Value::from(integer));
         }
@@ -141,12 +142,12 @@ fn plain(text: &str) -> Plain {
     }
 }
 
-/// A float; `None` if it overflows.
+/// Parses a float. Returns `None` if it overflows.
 fn finite(text: &str) -> Option<f64> {
     text.parse().ok().filter(|float: &f64| float.is_finite())
 }
 
-/// An integer of 64 bits in the base that its beginning names; a leading zero names eight.
+/// Parses a 64-bit integer in the base that its prefix indicates. A leading zero means octal.
 fn integer(text: &str) -> Option<Value> {
     let (sign, digits) = match text.as_bytes().first()? {
         b'-' => ("-", &text[1..]),
@@ -171,7 +172,7 @@ fn integer(text: &str) -> Option<Value> {
     u64::from_str_radix(digits, base).ok().filter(|_| unsigned).map(Value::from)
 }
 
-/// Whether a text has the form of a decimal float.
+/// Returns whether a text has the form of a decimal float.
 fn is_float(text: &str) -> bool {
     let text = text.strip_prefix(['-', '+']).unwrap_or(text);
     let (mantissa, exponent) = match text.split_once(['e', 'E']) {

@@ -1,4 +1,4 @@
-//! The lines of a type: its fields, and the structs that Go embeds.
+//! Parses the lines of a type in the facts file: its fields, and the structs that Go embeds.
 //!
 //! Must not know: resources.
 
@@ -10,11 +10,11 @@ use crate::types::{
     WireMember,
 };
 
-/// A type of which not all lines are read.
+/// The parser state for a type whose lines are still being read.
 pub(super) struct TypeReader {
-    /// What is known of it so far.
+    /// The type as parsed so far.
     pub(super) result: Type,
-    /// Messages around the next field, the outermost first.
+    /// The embedded structs that enclose the next field, outermost first.
     inlines: Vec<Inline>,
     package: Name,
 }
@@ -112,8 +112,8 @@ impl TypeReader {
     }
 }
 
-/// Whether Go writes the field when it is zero: unless tagged otherwise, and structs unless tagged
-/// so by `omitzero`.
+/// Returns whether Go serializes the field even when it is zero. `omitempty` does not omit a
+/// struct; only `omitzero` does.
 fn always(field: &Field) -> bool {
     match field.omit {
         Omit::Never => true,
@@ -130,7 +130,7 @@ fn sort_by_tag(members: &mut [WireMember], fields: &[Field]) {
 }
 
 fn field(line: &str, package: &str, types: &HashMap<Name, TypeId>) -> Result<Field, LineError> {
-    // Values and defaults may hold spaces: they stand last.
+    // Enum values and defaults may contain spaces, so they come last on the line.
     let (line, default) = cut(line, " default=");
     let (line, enumeration) = cut(line, " enum=");
     let mut words = line.split(' ');
@@ -184,7 +184,7 @@ fn option(field: &mut Field, word: &str) -> Result<(), LineError> {
     Ok(())
 }
 
-/// Names with bars between them.
+/// Splits a list of names at `|`.
 fn names(text: &str) -> Vec<Name> {
     text.split('|').map(Name::from).collect()
 }

@@ -1,8 +1,8 @@
-//! Versions that Kubernetes 1.37 no longer serves and we do.
+//! API versions that Kubernetes 1.37 has removed but Engram still serves.
 //!
-//! `batch/v1beta1` CronJob, removed in 1.25, is field for field `batch/v1`'s: it shares the types,
-//! and conversion is a change of `apiVersion`. Its row stands behind those of `batch/v1`, which
-//! discovery prefers. Must not know: how facts are read.
+//! The `batch/v1beta1` CronJob, removed in 1.25, has the same fields as the `batch/v1` CronJob. The
+//! two share their types, and conversion only changes `apiVersion`. The resource is listed after
+//! the resources of `batch/v1`, which discovery prefers. Must not know: how facts are parsed.
 
 use std::sync::Arc;
 
@@ -11,7 +11,7 @@ use crate::types::{Deprecation, Gvk, ResourceFacts, Schema};
 const GROUP: &str = "batch";
 const VERSION: &str = "v1beta1";
 
-/// Adds them to a schema that has what they are shared with.
+/// Adds the removed versions to a schema that already contains the `batch/v1` types.
 pub(super) fn add(schema: &mut Schema) {
     for kind in ["CronJob", "CronJobList"] {
         let Some(id) = schema.kind(GROUP, "v1", kind) else { continue };

@@ -1,4 +1,4 @@
-//! The lines of resources and of deprecated kinds.
+//! Parses the lines of the facts file that describe resources and deprecated kinds.
 //!
 //! Must not know: types.
 
@@ -31,7 +31,7 @@ pub(super) fn resource(rest: &str, schema: &Schema) -> Result<ResourceFacts, Lin
         deprecated: schema.deprecation(group, version, kind).cloned(),
     };
     for option in options {
-        // A hash ends in `=` of its own.
+        // Split at the first `=`, because a base64 hash itself ends in `=`.
         let (name, value) = option.split_once('=').ok_or("an option without its value")?;
         match name {
             "verbs" => row.verbs = names(value),
@@ -60,7 +60,7 @@ pub(super) fn subresource(rest: &str) -> Result<SubresourceFacts, LineError> {
     })
 }
 
-/// Names with commas between them.
+/// Splits a comma-separated list of names.
 fn names(text: &str) -> Vec<Name> {
     text.split(',').map(Name::from).collect()
 }

@@ -1,4 +1,4 @@
-//! What the checked-in facts say, and what is refused.
+//! Tests the content of the checked-in facts, and the rejection of invalid facts files.
 
 use super::*;
 use crate::types::{ListType, Omit, PatchStrategy, Shape, WireMember};

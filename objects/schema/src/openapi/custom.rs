@@ -6,7 +6,7 @@ use super::schemas::{beside_others, describe, group_version_kind, reference};
 use crate::Value;
 use crate::types::{CustomVersion, Gvk};
 
-/// The schema of the objects. `metadata` refers to that of every object.
+/// Returns the OpenAPI schema of a custom kind. `metadata` is the reference to `ObjectMeta`.
 pub(super) fn object(version: &CustomVersion, metadata: &Value) -> Value {
     let said = serde_json::from_str(&version.schema).unwrap_or_default();
     let mut schema = match said {
@@ -21,7 +21,7 @@ pub(super) fn object(version: &CustomVersion, metadata: &Value) -> Value {
     with_kind(schema.into(), version, &version.facts.kind)
 }
 
-/// The schema of a list of them.
+/// Returns the OpenAPI schema of a custom kind's list.
 pub(super) fn list(version: &CustomVersion, metadata: Value) -> Value {
     let items = reference(&version.openapi_name(&version.facts.kind));
     let mut properties = Map::new();
@@ -45,7 +45,7 @@ fn with_kind(mut schema: Value, version: &CustomVersion, kind: &str) -> Value {
     schema
 }
 
-/// `apiVersion`, `kind` and `metadata`.
+/// Adds the properties `apiVersion`, `kind` and `metadata`.
 fn add_common(properties: &mut Map<String, Value>, metadata: &Value) {
     for name in ["apiVersion", "kind", "metadata"] {
         let mut property = match (name, metadata.as_object()) {
@@ -57,7 +57,8 @@ fn add_common(properties: &mut Map<String, Value>, metadata: &Value) {
     }
 }
 
-/// Objects inside an object have their own type and metadata.
+/// Adds `apiVersion`, `kind` and `metadata` to every embedded resource among the properties,
+/// recursively.
 fn each_resource(properties: &mut Map<String, Value>, metadata: &Value) {
     for schema in properties.values_mut() {
         let Some(schema) = schema.as_object_mut() else { continue };

@@ -6,12 +6,12 @@ use serde_json::Map;
 
 use crate::Value;
 
-/// A value of any form: gnostic's readers take its text, and JSON is YAML.
+/// Encodes an arbitrary value as JSON text. gnostic expects YAML text, and JSON is valid YAML.
 pub(super) fn any(value: &Value) -> Message {
     Message::default().bytes(2, value.to_string().as_bytes())
 }
 
-/// The members of a map, each as its name and what is made of its value.
+/// Encodes each member of a map as a pair of its name and its encoded value.
 pub(super) fn named(tag: u32, map: &Value, of: impl Fn(&Value) -> Message) -> Message {
     let members = map.as_object().into_iter().flatten();
     members.fold(Message::default(), |message, (name, value)| {
@@ -27,7 +27,7 @@ pub(super) fn items(list: &Value) -> &[Value] {
     list.as_array().map_or(&[], Vec::as_slice)
 }
 
-/// The fields of a message so far.
+/// The encoded fields of a protobuf message under construction.
 #[derive(Default)]
 pub(super) struct Message(pub(super) Vec<u8>);
 
@@ -51,7 +51,7 @@ impl Message {
         self.bytes(tag, &part.0)
     }
 
-    /// The fields of another part of the same message.
+    /// Appends fields that were encoded separately for the same message.
     pub(super) fn with(mut self, fields: Self) -> Self {
         self.0.extend(fields.0);
         self
@@ -84,12 +84,12 @@ impl Message {
         self
     }
 
-    /// A part that is made of a value, unless that is missing.
+    /// Adds a nested message that encodes the value, unless the value is null or missing.
     pub(super) fn optional(self, tag: u32, value: &Value, of: impl Fn(&Value) -> Self) -> Self {
         if value.is_null() { self } else { self.part(tag, of(value)) }
     }
 
-    /// A part for each element of a list.
+    /// Adds a nested message for each element of a list.
     pub(super) fn each(self, tag: u32, list: &Value, of: impl Fn(&Value) -> Self) -> Self {
         items(list).iter().fold(self, |message, it| message.part(tag, of(it)))
     }

@@ -1,6 +1,7 @@
-//! Operations: what may be asked of a path, with its query parameters and answers.
+//! Builds OpenAPI operations: the requests that a path accepts, with their query parameters and
+//! responses.
 //!
-//! Must not know: which paths there are.
+//! Must not know: which paths exist.
 
 use serde_json::{Map, json};
 
@@ -8,10 +9,10 @@ use super::schemas::group_version_kind;
 use crate::Value;
 use crate::types::{Gvk, Shape, Type};
 
-/// The media types in which objects are answered.
+/// The media types of responses that contain objects.
 const ANSWERED: &[&str] = &["application/json", "application/yaml"];
-/// The media types of patches. The last needs to know how lists merge, which custom kinds do not
-/// say.
+/// The media types of patches. The last, strategic merge patch, needs list merge strategies, which
+/// custom kinds do not have.
 const PATCHES: [&str; 3] = [
     "application/json-patch+json",
     "application/merge-patch+json",
@@ -60,7 +61,7 @@ const DELETE_COLLECTION: &[Parameter] = &[
     ("timeoutSeconds", "integer"),
 ];
 
-/// What an operation does.
+/// The action that an OpenAPI operation performs.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum OperationAction {
     Get,
@@ -74,7 +75,7 @@ pub(super) enum OperationAction {
 }
 
 impl OperationAction {
-    /// `x-kubernetes-action`.
+    /// Returns the value of `x-kubernetes-action`.
     fn name(self) -> &'static str {
         match self {
             Self::Get => "get",
@@ -100,17 +101,17 @@ impl OperationAction {
     }
 }
 
-/// The schemas that an operation speaks.
+/// The request and response schemas of an operation.
 pub(super) struct OperationSchemas {
     /// The body of the request, if it has one.
     pub(super) request: Option<Value>,
-    /// The answer.
+    /// The schema of the response body.
     pub(super) answer: Value,
-    /// Whether the kind is a custom one.
+    /// Whether the operation is for a custom resource.
     pub(super) is_custom: bool,
 }
 
-/// One operation.
+/// Builds an OpenAPI operation.
 pub(super) fn operation(
     action: OperationAction,
     id: String,
@@ -143,12 +144,13 @@ pub(super) fn operation(
     operation.into()
 }
 
-/// The operation that answers what a group version has.
+/// Builds the operation of a discovery endpoint.
 pub(super) fn discovery(id: String, answer: &Value) -> Value {
     json!({"operationId": id, "responses": {"200": answered(&content(ANSWERED, answer))}})
 }
 
-/// What is read with options of its own is text, whatever kind it is of.
+/// Changes an operation's response to text. A subresource with its own options, such as logs,
+/// returns text regardless of its kind.
 pub(super) fn answer_text(operation: &mut Value) {
     let mut types = vec!["text/plain"];
     types.extend(ANSWERED);
@@ -193,7 +195,8 @@ fn parameter(place: &str, name: &str, kind: &str) -> Value {
     json!({"in": place, "name": name, "schema": {"type": kind, "uniqueItems": true}})
 }
 
-/// The parameters of a whole path: the names in it, and whether answers are made readable.
+/// Returns the parameters shared by all operations of a path: its path variables and, optionally,
+/// `pretty`.
 pub(super) fn of_path(path: &str, pretty: bool) -> Vec<Value> {
     let named = ["name", "namespace", "path"].into_iter();
     let mut parameters: Vec<Value> = named
@@ -210,7 +213,8 @@ pub(super) fn of_path(path: &str, pretty: bool) -> Vec<Value> {
     parameters
 }
 
-/// What is connected to takes its options as query parameters.
+/// Returns the query parameters for an options type, as used by `exec`, `proxy` and similar
+/// subresources.
 pub(super) fn options(facts: &Type) -> Vec<Value> {
     let fields = facts.fields.iter().filter(|field| field.tag != 0 && !field.shape.is_struct());
     fields

@@ -1,7 +1,7 @@
-//! The paths of a group version, from its resource rows.
+//! Builds the OpenAPI paths of a group version from its resources.
 //!
-//! Compat: Kubernetes' documents also have the deprecated `watch/` paths, which no client asks
-//! documents about; they are left out. Must not know: what schemas look like.
+//! Compat: Kubernetes' documents also have the deprecated `watch/` paths. They are omitted, because
+//! no client looks them up. Must not know: what schemas look like.
 
 use serde_json::{Map, json};
 
@@ -10,15 +10,15 @@ use super::schemas::Roots;
 use crate::Value;
 use crate::types::{Gvk, ResourceFacts, Schema, SubresourceFacts};
 
-/// The methods of a proxy beside those of its verbs.
+/// The HTTP methods of a proxy subresource.
 const PROXIED: &[&str] = &["delete", "get", "head", "options", "patch", "post", "put"];
 
-/// `/api/v1/` or `/apis/apps/v1/`.
+/// Returns the root path of a group version, such as `/api/v1/` or `/apis/apps/v1/`.
 pub(super) fn root(group: &str, version: &str) -> String {
     if group.is_empty() { format!("/api/{version}/") } else { format!("/apis/{group}/{version}/") }
 }
 
-/// A document of one path, which answers one of discovery's own kinds.
+/// Builds a single discovery path whose GET operation returns `kind`.
 pub(super) fn one(
     path: &str,
     operation_id: &str,
@@ -30,13 +30,13 @@ pub(super) fn one(
     [(path.to_owned(), json!({"get": operation}))].into_iter().collect()
 }
 
-/// The document of `/apis/apps/`.
+/// Builds the discovery path of a group, such as `/apis/apps/`.
 pub(super) fn of_group(group: &str, roots: &mut Roots<'_>) -> Map<String, Value> {
     let operation_id = format!("get{}APIGroup", words(group, ""));
     one(&format!("/apis/{group}/"), &operation_id, "APIGroup", roots)
 }
 
-/// The paths of these resources, which are of one group version and one schema.
+/// Builds the paths of these resources, which share one group version and one schema.
 pub(super) fn of_group_version<'facts>(
     schema: &Schema,
     group: &str,
@@ -51,7 +51,8 @@ pub(super) fn of_group_version<'facts>(
     paths.paths
 }
 
-/// What operations are called by: `AppsV1`, `CoreV1`, `FlowcontrolApiserverV1`.
+/// Returns the group version as it appears in operation IDs: `AppsV1`, `CoreV1`,
+/// `FlowcontrolApiserverV1`.
 fn words(group: &str, version: &str) -> String {
     let group = group.trim_end_matches(".k8s.io").split('.').map(capitalised).collect::<String>();
     let group = if group.is_empty() { "Core".to_owned() } else { group };
@@ -141,7 +142,7 @@ impl Paths<'_, '_> {
             self.add(&(root.to_owned() + &row.plural), "get", operation);
         }
         if row.has_verb("watch") {
-            // No path refers to events, but every watch returns them.
+            // Include `WatchEvent` explicitly: no path refers to it, but every watch returns it.
             self.roots.kind("", "v1", "WatchEvent");
         }
         for sub in &row.subresources {
@@ -173,7 +174,7 @@ impl Paths<'_, '_> {
         }
     }
 
-    /// What is read with options of its own, as logs are, takes them as query parameters.
+    /// Adds the query parameters of a subresource that has its own options kind, such as logs.
     fn read_options(&mut self, row: &ResourceFacts, path: &str, sub: &SubresourceFacts) {
         let kind = format!("{}{}Options", row.kind, capitalised(&sub.name));
         if kind == sub.kind {
@@ -187,7 +188,7 @@ impl Paths<'_, '_> {
         }
     }
 
-    /// Streams and proxies: their kind is that of their options.
+    /// Adds the paths of a streaming or proxy subresource, whose kind is its options type.
     fn connected(&mut self, path: &str, words: &str, kind: &Gvk, sub: &SubresourceFacts) {
         let options = self.schema.kind(&kind.group, &kind.version, &kind.kind);
         let options = options.map(|id| operations::options(self.schema.get(id)));

@@ -1,4 +1,4 @@
-//! The schemas of types: `components.schemas`.
+//! Builds the type schemas in `components.schemas` of an OpenAPI document.
 //!
 //! Must not know: paths.
 
@@ -16,7 +16,7 @@ use crate::types::{
 const META: &str = "io.k8s.apimachinery.pkg.apis.meta.v1";
 const DEFINITIONS: &str = "io.k8s.apiextensions-apiserver.pkg.apis.apiextensions.v1";
 
-/// The schemas that a document needs, and all that these need.
+/// Collects the schemas that a document refers to, directly or indirectly.
 pub(super) struct Roots<'schema> {
     schema: &'schema Schema,
     group_version: (&'schema str, &'schema str),
@@ -31,7 +31,7 @@ impl<'schema> Roots<'schema> {
         Self { schema, group_version: (group, version), wanted, seen, schemas }
     }
 
-    /// A reference to a type, which the document will then have.
+    /// Returns a reference to a type, and adds the type to the document.
     pub(super) fn reference(&mut self, id: TypeId) -> Value {
         if self.seen.insert(id) {
             self.wanted.push(id);
@@ -39,7 +39,7 @@ impl<'schema> Roots<'schema> {
         reference(&self.schema.get(id).openapi)
     }
 
-    /// A reference to a kind by group, version and kind.
+    /// Returns a reference to a kind, given its group, version and kind.
     pub(super) fn kind(&mut self, group: &str, version: &str, kind: &str) -> Option<Value> {
         if let Some(custom) = self.schema.custom(version, kind) {
             return Some(self.custom(custom, kind));
@@ -47,12 +47,12 @@ impl<'schema> Roots<'schema> {
         self.schema.kind(group, version, kind).map(|id| self.reference(id))
     }
 
-    /// A reference to what a patch is: an object.
+    /// Returns a reference to the `Patch` schema, which is a plain object.
     pub(super) fn patch(&mut self) -> Value {
         self.leaf(&format!("{META}.Patch"), json!({"type": "object"}))
     }
 
-    /// A reference to a custom kind or to its list, which the document will then have.
+    /// Returns a reference to a custom kind or its list kind, and adds the schema to the document.
     fn custom(&mut self, version: &CustomVersion, kind: &str) -> Value {
         let name = version.openapi_name(kind);
         if !self.schemas.contains_key(&name) {
@@ -115,7 +115,8 @@ impl<'schema> Roots<'schema> {
         schema.into()
     }
 
-    /// The kinds of the document's own group version; of a type of another's, all that it has.
+    /// Returns the kinds of a type in the document's group version. If the type belongs to another
+    /// group version, returns all its kinds.
     fn kinds(&self, id: TypeId, facts: &Type) -> Vec<Value> {
         let (group, version) = self.group_version;
         let of_document = |kind: &&Gvk| kind.group == group && kind.version == version;
@@ -124,7 +125,8 @@ impl<'schema> Roots<'schema> {
         let of_document: Vec<&Gvk> = own.iter().copied().filter(of_document).collect();
         let kinds = if of_document.is_empty() { own } else { of_document };
         let mut written: Vec<Value> = kinds.iter().copied().map(group_version_kind).collect();
-        // What every group version knows is a kind of this one too.
+        // A kind that is common to all group versions, such as `DeleteOptions`, is also listed for
+        // this group version.
         if let [only] = kinds.as_slice()
             && (only.group.as_str(), only.version.as_str()) != self.group_version
             && self.schema.kind(group, version, &only.kind) == Some(id)
@@ -199,7 +201,7 @@ impl<'schema> Roots<'schema> {
         }
     }
 
-    /// What has a name of its own, and no fields.
+    /// Returns a reference to a named type without fields, such as `Time` or `Quantity`.
     fn named(&mut self, shape: &'schema Shape) -> Value {
         let date = || json!({"type": "string", "format": "date-time"});
         match shape {
@@ -242,7 +244,7 @@ pub(super) fn reference(name: &str) -> Value {
     json!({"$ref": format!("#/components/schemas/{name}")})
 }
 
-/// What stands beside a reference would be passed over: the reference moves into an `allOf`.
+/// Moves a `$ref` into an `allOf` if it has sibling keywords, which OpenAPI would otherwise ignore.
 pub(super) fn beside_others(mut property: Map<String, Value>) -> Map<String, Value> {
     if property.len() > 1
         && let Some(target) = property.remove("$ref")
@@ -252,7 +254,7 @@ pub(super) fn beside_others(mut property: Map<String, Value>) -> Map<String, Val
     property
 }
 
-/// Where Go has no way to leave a value out, its zero value is the default.
+/// Returns a field's default. If Go cannot omit the field, its zero value is the default.
 pub(crate) fn default_of(field: &Field) -> Option<Value> {
     if let Some(default) = &field.default {
         return Some(default.clone());
@@ -270,7 +272,7 @@ pub(crate) fn default_of(field: &Field) -> Option<Value> {
     }
 }
 
-/// Short descriptions of what every kind has.
+/// Adds a short description to a field that every kind has.
 ///
 /// Compat: Kubernetes' conformance suite requires the first words of `apiVersion`, `metadata` and
 /// `metadata.creationTimestamp`.
@@ -343,7 +345,7 @@ fn union(union: &Union) -> Value {
     schema.into()
 }
 
-/// As the extension writes it.
+/// Formats a kind as an entry of `x-kubernetes-group-version-kind`.
 pub(super) fn group_version_kind(kind: &Gvk) -> Value {
     json!({"group": kind.group, "version": kind.version, "kind": kind.kind})
 }

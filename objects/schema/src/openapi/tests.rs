@@ -1,8 +1,8 @@
-//! What clients look for in the documents.
+//! Tests the parts of the OpenAPI documents that clients rely on.
 
 use super::*;
 
-/// The documents of the built-in resources.
+/// Returns the documents of the built-in resources.
 fn builtin() -> &'static OpenApi {
     static DOCUMENTS: OnceLock<OpenApi> = OnceLock::new();
     DOCUMENTS.get_or_init(|| OpenApi::new(&DescribedResource::all_of(Schema::builtin()), None))
@@ -95,7 +95,7 @@ fn cron_jobs_are_explained_in_both_versions() {
 
 #[test]
 fn the_old_document_says_the_same_in_protobuf() {
-    /// The first field with this number, which holds bytes.
+    /// Returns the first length-delimited protobuf field with this number.
     fn field(mut message: &[u8], tag: u64) -> Option<&[u8]> {
         let number = |message: &mut &[u8]| {
             let mut found = 0;
@@ -121,7 +121,7 @@ fn the_old_document_says_the_same_in_protobuf() {
             }
         }
     }
-    /// A member of a map.
+    /// Returns the value of a named entry in a gnostic map.
     fn member<'bytes>(mut map: &'bytes [u8], name: &str) -> Option<&'bytes [u8]> {
         loop {
             let entry = field(map, 1)?;

@@ -1,7 +1,7 @@
-//! The one OpenAPI v2 document, made of the v3 documents.
+//! Builds the single OpenAPI v2 document from the v3 documents.
 //!
-//! Clients that do not know v3 ask for it. What v2 does not say is left out: defaults, and that
-//! a value may be of two types. Must not know: the schema.
+//! Clients without v3 support request it. Defaults and values with two possible types are not
+//! represented in v2. Must not know: the schema.
 
 use serde_json::{Map, json};
 
@@ -11,7 +11,7 @@ use crate::Value;
 const KINDS: &str = "x-kubernetes-group-version-kind";
 const SELECTABLE: &str = "x-kubernetes-selectable-fields";
 
-/// Of these v3 documents.
+/// Builds the v2 document from these v3 documents.
 pub(super) fn build(documents: impl Iterator<Item = Document>) -> Document {
     let mut definitions = Map::new();
     let mut paths = Map::new();
@@ -38,7 +38,8 @@ pub(super) fn build(documents: impl Iterator<Item = Document>) -> Document {
     Document::at("/openapi/v2".to_owned(), &value)
 }
 
-/// A definition found in several documents lists the kinds of all of them.
+/// Adds a definition. A definition that occurs in several documents lists the kinds from all of
+/// them.
 fn add_definition(definitions: &mut Map<String, Value>, name: String, schema: Value) {
     let Some(known) = definitions.get_mut(&name) else {
         definitions.insert(name, schema);
@@ -54,13 +55,14 @@ fn add_definition(definitions: &mut Map<String, Value>, name: String, schema: Va
 fn definition(schema: Value) -> Value {
     match schema {
         Value::Object(mut map) if map.contains_key(KINDS) && keeps_unknown_fields(&map) => {
-            // Compat: such a kind is any object, without even a description.
+            // Compat: a kind that preserves unknown fields becomes a plain object, without even a
+            // description.
             map.retain(|name, _| [KINDS, SELECTABLE, "type"].contains(&name.as_str()));
             map.into()
         }
         Value::Object(map) if is_custom(&map) => of_custom(map).into(),
         Value::Object(map) if map.contains_key("oneOf") => {
-            // A number or a text is called a text.
+            // A value that is either a number or a string is declared as a string.
             let format = map.get("format").map(|format| ("format".to_owned(), format.clone()));
             let text = [("type".to_owned(), json!("string"))];
             text.into_iter().chain(format).collect::<Map<_, _>>().into()
@@ -74,7 +76,7 @@ fn keeps_unknown_fields(map: &Map<String, Value>) -> bool {
     map.get("x-kubernetes-preserve-unknown-fields") == Some(&Value::Bool(true))
 }
 
-/// Whether a schema says more than those of built-in types do.
+/// Returns whether a schema uses keywords that only custom resources have.
 fn is_custom(map: &Map<String, Value>) -> bool {
     ["anyOf", "not", "nullable"].iter().any(|name| map.contains_key(*name))
         || map.contains_key("x-kubernetes-preserve-unknown-fields")
@@ -82,8 +84,9 @@ fn is_custom(map: &Map<String, Value>) -> bool {
         || (map.contains_key("oneOf") && map.contains_key("type"))
 }
 
-/// A value that is nullable, has two types or keeps unknown fields gets no type here: otherwise
-/// clients would reject objects that the server accepts.
+/// Converts the schema of a custom resource to v2. A value that is nullable, has two types or
+/// preserves unknown fields gets no type, because clients would otherwise reject objects that the
+/// server accepts.
 fn of_custom(map: Map<String, Value>) -> Map<String, Value> {
     let is_free =
         ["nullable", "x-kubernetes-preserve-unknown-fields", "x-kubernetes-int-or-string"]

@@ -1,12 +1,12 @@
-//! The OpenAPI v2 document in protobuf: the form in which client-go reads it.
+//! Encodes the OpenAPI v2 document in protobuf, the format in which client-go reads it.
 //!
-//! *Source*: gnostic's `openapiv2/OpenAPIv2.proto`, whose numbers stand here beside the names that
-//! the document has in JSON. What `v2` never writes is left out. Must not know: the schema.
+//! *Source*: the field numbers come from gnostic's `openapiv2/OpenAPIv2.proto`. Fields that `v2`
+//! never writes are omitted. Must not know: the schema.
 
 use super::gnostic::{Message, any, items, named, texts};
 use crate::Value;
 
-/// An OpenAPI v2 document in protobuf.
+/// Encodes an OpenAPI v2 document in protobuf.
 pub fn document(v2: &Value) -> Vec<u8> {
     let info = &v2["info"];
     let info = Message::default().text(1, &info["title"]).text(2, &info["version"]);
@@ -48,7 +48,7 @@ fn operation(it: &Value) -> Message {
         if response["schema"].is_object() {
             message = message.part(2, Message::default().part(1, schema(&response["schema"])));
         }
-        // A response, where a reference to one could stand as well.
+        // Wrap the response in the oneof that holds either a response or a reference.
         Message::default().part(1, message)
     };
     Message::default()
@@ -129,7 +129,7 @@ fn schema(it: &Value) -> Message {
     message.optional(30, &it["example"], any).extensions(31, it)
 }
 
-/// A parameter, where a reference to one could stand as well.
+/// Encodes a parameter in the oneof that holds either a parameter or a reference.
 fn inline_parameter(it: &Value) -> Message {
     Message::default().part(1, parameter(it))
 }

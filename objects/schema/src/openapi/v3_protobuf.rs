@@ -1,12 +1,12 @@
-//! An OpenAPI v3 document in protobuf.
+//! Encodes an OpenAPI v3 document in protobuf.
 //!
-//! *Source*: gnostic's `openapiv3/OpenAPIv3.proto`, whose numbers stand here beside the names that
-//! the document has in JSON. What our documents never have is left out. Must not know: the schema.
+//! *Source*: the field numbers come from gnostic's `openapiv3/OpenAPIv3.proto`. Fields that
+//! Engram's documents never have are omitted. Must not know: the schema.
 
 use super::gnostic::{Message, any, named, texts};
 use crate::Value;
 
-/// The bytes of a document.
+/// Encodes an OpenAPI v3 document in protobuf.
 pub(super) fn document(v3: &Value) -> Vec<u8> {
     let info = Message::default().text(1, &v3["info"]["title"]).text(6, &v3["info"]["version"]);
     let scheme = |it: &Value| {
@@ -19,7 +19,7 @@ pub(super) fn document(v3: &Value) -> Vec<u8> {
     Message::default().text(1, &v3["openapi"]).part(2, info).part(4, paths).part(5, components).0
 }
 
-/// A message at a place where a reference to one could stand as well.
+/// Wraps a message in the oneof that holds either the message or a reference.
 fn inline(message: Message) -> Message {
     Message::default().part(1, message)
 }
@@ -77,7 +77,7 @@ fn schema(it: &Value) -> Message {
         Value::Bool(_) => Message::default().flag(2, it),
         _ => inline(schema_or_reference(it)),
     };
-    // The format has no place for a default that is an object or a list.
+    // gnostic cannot represent a default that is an object or a list.
     let default = |it: &Value| Message::default().double(1, it).flag(2, it).text(3, it);
     Message::default()
         .flag(1, &it["nullable"])

@@ -1,17 +1,17 @@
-//! Values as Go's `%v` prints them, which some error texts show.
+//! Formats values as Go's `%v` does, for use in error messages.
 
 use serde_json::Number;
 
 use crate::Value;
 
-/// A value as `%v` prints it after decoding: `map[a:1 b:[x y]]`.
+/// Formats a decoded value as Go's `%v` does: `map[a:1 b:[x y]]`.
 pub fn go_text(value: &Value) -> String {
     let mut out = String::new();
     push(&mut out, value);
     out
 }
 
-/// A value as `%s` prints it, which marks what is not text: `%!s(int64=1)`.
+/// Formats a value as Go's `%s` does, which marks values that are not strings: `%!s(int64=1)`.
 pub(super) fn go_text_of_string(value: &Value) -> String {
     match value {
         Value::Null => "%!s(<nil>)".to_owned(),
@@ -29,7 +29,7 @@ pub(super) fn go_text_of_string(value: &Value) -> String {
     }
 }
 
-/// The Go kind of a decoded value.
+/// Returns the Go kind of a decoded value.
 pub(super) fn go_kind(value: &Value) -> &'static str {
     match value {
         Value::Null => "<nil>",
@@ -42,7 +42,7 @@ pub(super) fn go_kind(value: &Value) -> &'static str {
     }
 }
 
-/// The Go type of a decoded value.
+/// Returns the Go type of a decoded value.
 pub(crate) fn go_type(value: &Value) -> &'static str {
     match value {
         Value::Array(_) => "[]interface {}",
@@ -82,7 +82,8 @@ fn push(out: &mut String, value: &Value) {
     }
 }
 
-/// Floats in their shortest form, with an exponent from 1e21 on and below 1e-4.
+/// Formats a number as Go does. Floats use their shortest form, with an exponent at or above 1e21
+/// and below 1e-4.
 fn number_text(number: &Number) -> String {
     let Some(float) = number.as_f64().filter(|_| number.is_f64()) else {
         return number.to_string();

@@ -1,8 +1,9 @@
-//! JSON patches (RFC 6902), as kube-apiserver's library does them.
+//! Applies JSON patches (RFC 6902) the way kube-apiserver's library does.
 //!
-//! Compat: it goes beyond the RFC, so the operations are ours: `replace` makes a missing member,
-//! a missing value is `null`, a missing member tests equal to `null` and copies as `null`, negative
-//! indexes count from the end, and the part of a path before its first slash is skipped.
+//! Compat: that library goes beyond the RFC, so Engram implements the operations itself. `replace`
+//! creates a missing member, a missing value is `null`, a missing member tests equal to `null` and
+//! copies as `null`, negative indexes count from the end, and the part of a path before its first
+//! slash is ignored.
 
 use values::quote::quoted;
 
@@ -12,13 +13,13 @@ use crate::size::{VALUE_BYTES, memory_bytes};
 
 use super::{JSON_PATCH_COPY_BYTES_MAX, PatchError};
 
-/// The most memory that the copies of one patch may take, in bytes.
+/// The maximum memory that the `copy` operations of one patch may use, in bytes.
 const COPIED_MEMORY_BYTES_MAX: usize = 96 << 20;
 
-/// The most memory that one patch may shift within lists or visit to check depths, in bytes.
+/// The maximum memory that one patch may shift within lists or traverse to check depths, in bytes.
 const TOUCHED_BYTES_MAX: usize = 2 << 30;
 
-/// What the operations of a patch have cost so far, beyond the size of the patch itself.
+/// The accumulated cost of a patch's operations, beyond the size of the patch itself.
 #[derive(Default)]
 struct PatchCost {
     copied_json_bytes: usize,
@@ -26,7 +27,7 @@ struct PatchCost {
     touched_bytes: usize,
 }
 
-/// One operation as written. What it lacks is found out only when it is done.
+/// One JSON patch operation as written. Missing fields are detected only when it is applied.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub(super) struct Operation {
     op: Option<String>,
@@ -35,7 +36,7 @@ pub(super) struct Operation {
     value: Value,
 }
 
-/// Reads the operations, noting members that mean nothing.
+/// Parses the operations, and adds a warning for each unknown field.
 pub(super) fn operations(
     patch: Value,
     warnings: &mut Vec<String>,
@@ -97,7 +98,7 @@ fn undecodable(value: &Value, target: &str) -> PatchError {
     ))
 }
 
-/// Does the operations in order.
+/// Applies the operations in order.
 pub(super) fn apply(mut document: Value, operations: &[Operation]) -> Result<Value, PatchError> {
     let mut cost = PatchCost::default();
     for operation in operations {
@@ -154,8 +155,9 @@ fn done(document: &mut Value, operation: &Operation, cost: &mut PatchCost) -> Re
     }
 }
 
-/// A document must never be deeper than one that is read: copies of a value into itself would
-/// double its depth with each operation, and a deep document cannot even be dropped.
+/// Rejects a value that would make the document deeper than the decoder allows. Copying a value
+/// into itself doubles its depth with each operation, and a very deep document cannot even be
+/// dropped safely.
 fn check_depth(path: &str, value: &Value) -> Result<(), String> {
     let depth = level(path) + depth(value);
     let depth_max = Limits::default().depth_max;
@@ -174,7 +176,8 @@ fn depth(value: &Value) -> usize {
     }
 }
 
-/// Compat: the message for a webhook's patch that does not apply.
+/// Returns the error for a missing path. Compat: clients see this message when a webhook's patch
+/// does not apply.
 fn missing(operation: &str, path: &str) -> String {
     format!("{operation} operation does not apply: doc is missing path: {path}: missing value")
 }
@@ -186,7 +189,8 @@ fn add(document: &mut Value, path: &str, value: Value, cost: &mut PatchCost) -> 
         }
         (Value::Array(items), key) if key == "-" => items.push(value),
         (Value::Array(items), key) => {
-            // An index may be one past the end here: it is counted in the list as it will be.
+            // The index refers to the list after the insertion, so it may be one past the current
+            // end.
             let index = index(&key, items.len() + 1);
             let index = index.map_err(|why| format!("error in add for path: '{path}': {why}"))?;
             cost.touched_bytes += (items.len() - index) * VALUE_BYTES;
@@ -197,7 +201,7 @@ fn add(document: &mut Value, path: &str, value: Value, cost: &mut PatchCost) -> 
     Ok(())
 }
 
-/// Returns the last part of a path. *Errors*: its parent is missing.
+/// Returns the last segment of a path. *Errors*: its parent is missing.
 fn reach(document: &mut Value, op: &str, what: &str, path: &str) -> Result<String, String> {
     let missing = |_| format!("{op} operation does not apply: {what}: {path}: missing value");
     place(document, path).map(|(_, key)| key).map_err(missing)
@@ -257,7 +261,8 @@ fn test(document: &mut Value, path: &str, expected: &Value) -> Result<(), String
     if equal { Ok(()) } else { Err(format!("testing value {path} failed: test failed")) }
 }
 
-/// The value at a path. A member that is absent is `None`, all else that is absent is an error.
+/// Returns the value at a path. A missing object member is `None`; anything else that is missing is
+/// an error.
 fn get<'a>(document: &'a mut Value, path: &str) -> Result<Option<&'a Value>, String> {
     match place(document, path)? {
         (Value::Object(object), key) => Ok(object.get(&key)),
@@ -269,7 +274,7 @@ fn get<'a>(document: &'a mut Value, path: &str) -> Result<Option<&'a Value>, Str
     }
 }
 
-/// The container that a path leads into, and its last part.
+/// Returns the parent container of a path, and the path's last segment.
 fn place<'a>(document: &'a mut Value, path: &str) -> Result<(&'a mut Value, String), String> {
     let mut parts = path.split('/').skip(1).map(unescaped).peekable();
     let mut container = document;
@@ -296,7 +301,7 @@ fn unescaped(part: &str) -> String {
     part.replace("~1", "/").replace("~0", "~")
 }
 
-/// An index below `length`; negative ones count from the end.
+/// Parses a list index that must be below `length`. A negative index counts from the end.
 fn index(text: &str, length: usize) -> Result<usize, String> {
     let outside = || format!("Unable to access invalid index: {text}: invalid index referenced");
     let number: i64 = text.parse().map_err(|_| outside())?;

@@ -4,7 +4,7 @@ use serde_json::Map;
 
 use crate::Value;
 
-/// Does a merge patch.
+/// Applies a JSON merge patch to a document.
 pub(super) fn apply(mut document: Value, patch: &Value) -> Value {
     merge(&mut document, patch);
     document
@@ -32,8 +32,9 @@ fn merge(target: &mut Value, patch: &Value) {
     }
 }
 
-/// What a value adds where nothing is. Compat: kube-apiserver's library also takes the nulls out of
-/// objects that stand in lists, which the RFC does not ask for; nulls in lists stay.
+/// Returns a patch value without its null members, for insertion where the target has no value.
+/// Compat: kube-apiserver's library also removes nulls from objects inside lists, which the RFC
+/// does not require; null list elements are kept.
 fn without_nulls(value: &Value) -> Value {
     match value {
         Value::Object(object) => object

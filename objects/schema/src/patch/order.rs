@@ -1,5 +1,5 @@
-//! The order of a merged list: what the patch names comes in the patch's order, the rest in the
-//! order it had, and both are interleaved by where they stood before.
+//! Orders a merged list. Elements that the patch names follow the patch's order, the other elements
+//! keep their original order, and the two groups are interleaved by original position.
 
 use std::collections::HashMap;
 
@@ -15,7 +15,8 @@ pub(super) enum ElementIdentity<'a> {
 }
 
 impl ElementIdentity<'_> {
-    /// What identifies an element; elements without a key are alike.
+    /// Returns the value that identifies an element. All elements that lack the key have the same
+    /// identity.
     pub(super) fn of<'a>(&self, element: &'a Value) -> &'a Value {
         match self {
             Self::Scalar => element,
@@ -24,8 +25,8 @@ impl ElementIdentity<'_> {
     }
 }
 
-/// Where the elements of a list stand, the first of each identity. Looked up by hash: a list may
-/// have as many elements as a body has room for.
+/// The index of the first list element with each identity. A hash map is used because only the
+/// request body size limits the length of a list.
 struct Positions<'a> {
     identity: ElementIdentity<'a>,
     first: HashMap<&'a Value, usize>,
@@ -62,7 +63,8 @@ pub(super) fn ordered(
     interleaved(rest, named, &before)
 }
 
-/// Takes from `rest` while its next element stood before the next one of `named`.
+/// Merges two ordered lists, taking from `rest` while its next element came before the next element
+/// of `named` in the original list.
 fn interleaved(rest: Vec<Value>, named: Vec<Value>, before: &Positions<'_>) -> Vec<Value> {
     let mut all = Vec::with_capacity(rest.len() + named.len());
     let (mut rest, mut named) = (rest.into_iter().peekable(), named.into_iter().peekable());

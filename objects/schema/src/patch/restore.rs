@@ -37,9 +37,9 @@ pub enum RestoreError {
     Unmarshal(String),
 }
 
-/// Checks a merged object against its kind, and converts numbers to what their fields hold.
+/// Checks a merged object against its kind, and converts numbers to the types of their fields.
 ///
-/// *Errors*: the converter's message for the first field of another type.
+/// *Errors*: the converter's message for the first field with a wrong type.
 pub fn restore_types(
     schema: &Schema,
     kind: TypeId,
@@ -48,7 +48,7 @@ pub fn restore_types(
     restore(schema, &Shape::Object(kind), None, object)
 }
 
-/// Checks a value against a shape, and makes numbers what their fields hold.
+/// Checks a value against a shape, and converts numbers to the types of their fields.
 fn restore(
     schema: &Schema,
     shape: &Shape,
@@ -128,7 +128,8 @@ fn scalar(shape: &Shape, go_type: Option<&str>, value: &mut Value) -> Result<(),
     Ok(())
 }
 
-/// Where Go's decoder stops in a text that is not base64 with padding. Line ends are skipped.
+/// Returns the offset at which Go's decoder fails if the text is not valid padded base64. Line
+/// breaks are skipped.
 fn bad_base64_at(text: &str) -> Option<usize> {
     let mut in_quantum = 0;
     let mut bytes = text.bytes().enumerate().filter(|(_, byte)| !matches!(byte, b'\r' | b'\n'));

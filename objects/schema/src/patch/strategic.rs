@@ -1,9 +1,9 @@
-//! Strategic merge patches: what is done with a list follows from the schema, unless the patch says
-//! so itself (`$patch`, `$retainKeys`, `$setElementOrder/…`, `$deleteFromPrimitiveList/…`).
+//! Strategic merge patches. The schema determines how a list is merged, unless the patch contains a
+//! directive (`$patch`, `$retainKeys`, `$setElementOrder/…`, `$deleteFromPrimitiveList/…`).
 //!
-//! Invariant: members are done in the order of their names, so that a patch with several faults is
-//! always refused for the same one. Compat: a list whose strategy is not to merge is taken from the
-//! patch as it is; directives below it have no meaning and stay.
+//! Invariant: members are processed in name order, so a patch with several errors is always
+//! rejected with the same error. Compat: a list without the merge strategy is copied from the patch
+//! unchanged; directives inside it are not interpreted and are kept.
 
 use std::cell::Cell;
 use std::collections::{HashMap, HashSet};
@@ -25,13 +25,15 @@ const RETAIN_KEYS: &str = "$retainKeys";
 const SET_ELEMENT_ORDER: &str = "$setElementOrder";
 const DELETE_FROM_PRIMITIVE_LIST: &str = "$deleteFromPrimitiveList";
 
-/// The most memory of list elements that one patch may merge into repeatedly, in bytes. Each merge
-/// copies the lists inside the element, so a patch that repeats a merge key costs its square.
+/// The maximum total size, in bytes, of the list elements that one patch may merge into more than
+/// once. Each merge copies the lists inside the element, so repeating a merge key has quadratic
+/// cost.
 const MERGED_AGAIN_BYTES_MAX: usize = 64 << 20;
 
 type JsonObject = Map<String, Value>;
 
-/// Does a strategic merge patch, and sees to it that its outcome still is of the kind's types.
+/// Applies a strategic merge patch, and checks that the result still has the field types of the
+/// kind.
 pub(super) fn apply(
     schema: &Schema,
     kind: TypeId,
@@ -68,7 +70,7 @@ struct FieldStrategy<'a> {
 }
 
 impl<'a> Merger<'a> {
-    /// Merges a patch into an object. What the patch's directives have said is taken out of it.
+    /// Merges a patch into an object, removing the processed directives from the patch.
     fn map(
         &self,
         mut original: JsonObject,
@@ -143,7 +145,8 @@ impl<'a> Merger<'a> {
         Ok(())
     }
 
-    /// Merges a patch's list into a list. Both may hold anything; what cannot be merged is refused.
+    /// Merges a list from the patch into the original list. Both may contain any values; elements
+    /// that cannot be merged cause an error.
     fn list(
         &self,
         original: Vec<Value>,
@@ -175,7 +178,8 @@ impl<'a> Merger<'a> {
         Ok(ordered(merged, &patch, &original, ElementIdentity::Key(merge_key)))
     }
 
-    /// Merges elements that have the same key, and adds the others.
+    /// Merges list elements that have the same merge key, and appends the other elements of the
+    /// patch.
     fn elements(
         &self,
         mut merged: Vec<Value>,
@@ -183,7 +187,8 @@ impl<'a> Merger<'a> {
         merge_key: &str,
         shape: &Shape,
     ) -> Result<Vec<Value>, PatchError> {
-        // Where the first element of each key stands, by hash: a list may be as long as a body.
+        // Index the first element of each key in a hash map: only the request body size limits the
+        // length of a list.
         let mut positions: HashMap<Value, usize> = HashMap::new();
         for (index, element) in merged.iter().enumerate() {
             if let Some(key) = element.get(merge_key) {
@@ -224,7 +229,8 @@ impl<'a> Merger<'a> {
         Ok(())
     }
 
-    /// Does the lists for which the patch says the order of elements, and takes them out of it.
+    /// Merges the lists that have a `$setElementOrder` directive, and removes those lists and
+    /// directives from the patch.
     fn set_element_orders(
         &self,
         original: &mut JsonObject,
@@ -279,7 +285,8 @@ impl<'a> Merger<'a> {
         Ok(ordered(merged, wanted, before, ElementIdentity::Key(merge_key)))
     }
 
-    /// What is known of a field of a struct; nothing else has fields that can be merged.
+    /// Looks up the type and merge strategy of a struct field. Only structs have fields that can be
+    /// merged.
     fn place<'s>(&'s self, shape: &'s Shape, name: &str) -> Result<FieldStrategy<'s>, PatchError> {
         let id = match shape {
             Shape::Object(id) => *id,
@@ -294,7 +301,7 @@ impl<'a> Merger<'a> {
         Ok(FieldStrategy { shape: &field.shape, strategy: field.patch, merge_key })
     }
 
-    /// What is known of a field that is a list, with the shape of its elements.
+    /// Looks up the merge strategy of a list field and the shape of its elements.
     fn list_place<'s>(
         &'s self,
         shape: &'s Shape,
@@ -314,7 +321,7 @@ impl<'a> Merger<'a> {
     }
 }
 
-/// Sets a member to what a patch has for it, unless that is a directive and nothing else.
+/// Sets a member to the patch's value, or removes the member if that value is a `$patch` directive.
 fn set(original: &mut JsonObject, name: &str, value: &Value) {
     match kept(value) {
         Some(value) => {
@@ -326,7 +333,7 @@ fn set(original: &mut JsonObject, name: &str, value: &Value) {
     }
 }
 
-/// A patch's value without its directives; objects that are directives are left out.
+/// Returns a patch value with all objects that contain a `$patch` directive left out.
 fn kept(value: &Value) -> Option<Value> {
     match value {
         Value::Object(object) if object.contains_key(DIRECTIVE) => None,
@@ -342,7 +349,7 @@ fn without_directives(list: Vec<Value>) -> Vec<Value> {
     list.iter().filter_map(kept).collect()
 }
 
-/// Takes the nulls out of objects at any depth; those that stand in lists stay.
+/// Removes null members from objects at any depth. Null list elements are kept.
 fn discard_nulls(value: &mut Value) {
     match value {
         Value::Object(object) => {
@@ -354,7 +361,7 @@ fn discard_nulls(value: &mut Value) {
     }
 }
 
-/// Takes away the members that `$retainKeys` does not name.
+/// Removes the members that `$retainKeys` does not list.
 fn retain_keys(original: &mut JsonObject, patch: &mut JsonObject) -> Result<(), PatchError> {
     let Some(retained) = patch.remove(RETAIN_KEYS) else { return Ok(()) };
     let wrong = || PatchError::bad_request("invalid patch format of retainKeys");
@@ -373,7 +380,8 @@ fn retain_keys(original: &mut JsonObject, patch: &mut JsonObject) -> Result<(), 
     Ok(())
 }
 
-/// Does the directives that stand as elements in a patch's list: what is left of both lists.
+/// Applies the `$patch` directives among the elements of a patch list. Returns the remaining
+/// elements of the original list and of the patch list.
 fn element_directives(
     original: Vec<Value>,
     patch: &[Value],
@@ -406,14 +414,15 @@ fn element_directives(
     Ok((original.into_iter().filter(stays).collect(), plain))
 }
 
-/// A list with each value once. Compat: a later copy's place is taken by the last value, which
-/// shows only where two unnamed values change places; the order is set right afterwards.
+/// Returns the values without duplicates. Compat: upstream moves the last value into a duplicate's
+/// position. That is visible only if two values that the patch does not name swap places, and the
+/// list is reordered afterwards.
 fn distinct<'a>(values: impl Iterator<Item = &'a Value>) -> Vec<Value> {
     let mut seen = HashSet::new();
     values.filter(|value| seen.insert(*value)).cloned().collect()
 }
 
-/// The one type that all elements have.
+/// Returns the Go type that all elements of both lists share, or an error if the types differ.
 fn element_type(original: &[Value], patch: &[Value]) -> Result<&'static str, PatchError> {
     let mut all = original.iter().chain(patch);
     let first = all.next().map(go_type).unwrap_or_default();
@@ -430,7 +439,8 @@ fn element_type(original: &[Value], patch: &[Value]) -> Result<&'static str, Pat
     Ok(first)
 }
 
-/// The order that is asked for must name the elements of the patch, in the patch's order.
+/// Checks that the `$setElementOrder` list contains the elements of the patch list in the same
+/// order.
 fn check_order(
     change: &[Value],
     wanted: &[Value],

@@ -1,5 +1,5 @@
-//! The errors of strategic merge patches, in kube-apiserver's words. It reports most of them as
-//! internal errors.
+//! The errors of strategic merge patches, with kube-apiserver's messages. kube-apiserver reports
+//! most of them as internal errors.
 
 use serde_json::Map;
 
@@ -8,7 +8,7 @@ use super::go_text::{go_text, go_text_of_string, go_type};
 use crate::Value;
 use crate::types::{RawForm, SchemaOr, Shape};
 
-/// A value of the wrong type in the place of a list or an object.
+/// Returns the error for a value of the wrong type where a list or an object is required.
 pub(super) fn expected(what: &str, got: &Value) -> PatchError {
     let got = match got {
         Value::Null => "%!s(<nil>)",
@@ -39,7 +39,7 @@ pub(super) fn unknown_field(of: &str, name: &str) -> PatchError {
     ))
 }
 
-/// The error for a field of a value that is not a struct in the schema.
+/// Returns the error for patching a field of a value that is not a struct in the schema.
 pub(super) fn no_field(shape: &Shape, name: &str) -> PatchError {
     let of = match shape {
         Shape::Raw(RawForm::Extension) => "RawExtension",
@@ -63,7 +63,7 @@ pub(super) fn no_field(shape: &Shape, name: &str) -> PatchError {
     unknown_field(of, name)
 }
 
-/// Go's kind of a shape.
+/// Returns the name of the Go `reflect.Kind` that corresponds to a shape.
 pub(super) fn kind_name(shape: &Shape) -> &'static str {
     match shape {
         Shape::Bool => "bool",

@@ -1,6 +1,7 @@
-//! From bytes to a value. Zero values are as they come: [`crate::typed`] puts them right.
+//! Decodes protobuf bytes into a JSON value. Zero values are left as decoded; [`crate::typed`]
+//! normalizes them.
 //!
-//! Must not know: envelopes beyond what they are made of.
+//! Must not know: anything about envelopes except their wire format.
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
@@ -13,12 +14,14 @@ use super::{Envelope, MAGIC, ProtobufError};
 use crate::Value;
 use crate::types::{Field, RawForm, Schema, SchemaOr, Shape, Type, TypeId, WireMember};
 
-/// Messages within messages.
+/// The maximum nesting depth of messages.
 const DEPTH_MAX: usize = 100;
-/// Messages in all: two bytes make one, and a value of several hundred bytes.
+/// The maximum total number of messages. Two input bytes can encode a message that takes several
+/// hundred bytes of memory.
 const MESSAGES_MAX: usize = 1 << 18;
 
-/// The fields of `Unknown`, of `TypeMeta` in it, and of every message that holds only one thing.
+/// Field numbers of `Unknown`, of its `TypeMeta`, and of the wrapper messages that hold a single
+/// value.
 pub(super) const RAW: u32 = 2;
 pub(super) const FIRST: u32 = 1;
 pub(super) const SECOND: u32 = 2;
@@ -87,7 +90,7 @@ impl<'schema> MessageDecoder<'schema> {
         Ok(Value::Object(map))
     }
 
-    /// A message that comes twice is merged, as protobuf wants it.
+    /// Decodes a message into `map`. A message that occurs twice is merged, as protobuf requires.
     fn message_into(
         &mut self,
         id: TypeId,
@@ -284,7 +287,8 @@ impl<'schema> MessageDecoder<'schema> {
         Ok(if items.is_empty() { value } else { Value::Array(items) })
     }
 
-    /// Any JSON as text; an extension may hold an envelope of its own.
+    /// Decodes a field that holds arbitrary JSON as text. A `RawExtension` may hold a protobuf
+    /// envelope instead.
     fn raw(&mut self, form: RawForm, data: &[u8]) -> DecodeResult<Value> {
         let Some(raw) = first_bytes(data)?.filter(|raw| !raw.is_empty()) else {
             return Ok(Value::Null);
@@ -294,7 +298,8 @@ impl<'schema> MessageDecoder<'schema> {
         }
         match serde_json::from_slice(raw) {
             Ok(value) => Ok(value),
-            // Compat: what was managed is not needed to understand an object.
+            // Compat: invalid managed fields are ignored, because the object is usable without
+            // them.
             Err(_) if form == RawForm::FieldsV1 => Ok(Value::Null),
             Err(error) => Err(malformed(&format!("raw JSON: {error}"))),
         }
@@ -311,13 +316,14 @@ impl<'schema> MessageDecoder<'schema> {
     }
 }
 
-/// Compat: Go cuts what does not fit.
+/// Converts a varint to an `i32`. Compat: Go discards the high bits.
 fn int32(varint: u64) -> i32 {
     let low = u32::try_from(varint & u64::from(u32::MAX)).unwrap_or(0);
     low.cast_signed()
 }
 
-/// Compat: Go keeps bytes that are not text, and JSON writes the replacement character for them.
+/// Converts bytes to a string. Compat: Go keeps invalid UTF-8, and its JSON encoder writes the
+/// replacement character for it.
 fn text(bytes: &[u8]) -> String {
     String::from_utf8_lossy(bytes).into_owned()
 }
@@ -331,7 +337,7 @@ fn capitalised(json: &str) -> String {
     letters.next().map(|first| first.to_ascii_uppercase()).into_iter().chain(letters).collect()
 }
 
-/// The bytes of the first field: what a message holds that holds only one thing.
+/// Returns the bytes of field 1, which is the content of a single-value wrapper message.
 fn first_bytes(data: &[u8]) -> DecodeResult<Option<&[u8]>> {
     let mut found = None;
     let mut reader = WireReader::new(data, "");
@@ -344,7 +350,7 @@ fn first_bytes(data: &[u8]) -> DecodeResult<Option<&[u8]>> {
     Ok(found)
 }
 
-/// The first two numbers and the third text of a message.
+/// Returns fields 1 and 2 of a message as integers and field 3 as a string.
 fn numbers(data: &[u8]) -> DecodeResult<(u64, u64, String)> {
     let mut found = (0, 0, String::new());
     let mut reader = WireReader::new(data, "");
@@ -359,7 +365,7 @@ fn numbers(data: &[u8]) -> DecodeResult<(u64, u64, String)> {
     Ok(found)
 }
 
-/// Go's zero time is an empty message, and null in JSON.
+/// Decodes a timestamp. Go's zero time is an empty message in protobuf and null in JSON.
 fn time(data: &[u8], print: impl Fn(Time) -> String) -> DecodeResult<Value> {
     if data.is_empty() {
         return Ok(Value::Null);

@@ -1,4 +1,5 @@
-//! Cases that the published objects do not cover, such as invalid bytes.
+//! Tests protobuf cases that Kubernetes' published test objects do not cover, such as invalid
+//! bytes.
 
 use proptest::prelude::*;
 use serde_json::json;

@@ -1,24 +1,25 @@
-//! The bytes of protobuf: tags, varints, lengths.
+//! The protobuf wire format: tags, varints and lengths.
 //!
 //! Must not know: the schema.
 
 use super::ProtobufError;
 
-/// Groups within groups that are skipped.
+/// The maximum nesting depth of protobuf groups that can be skipped.
 const GROUP_DEPTH_MAX: usize = 100;
 
-/// A field as it stands in a message.
+/// The undecoded value of a protobuf field, by wire type.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum WireField<'data> {
     Varint(u64),
     Fixed64(u64),
     Bytes(&'data [u8]),
-    /// 32 bits, a group, or no type at all: nothing in Kubernetes is written so. Not yet read.
+    /// A 32-bit value, a group or an invalid wire type, none of which Kubernetes uses. The payload
+    /// has not been consumed yet.
     Other(u8),
 }
 
 impl WireField<'_> {
-    /// The number by which protobuf calls it.
+    /// Returns the protobuf wire type number.
     pub(super) fn wire_type(&self) -> u8 {
         match self {
             Self::Varint(_) => 0,
@@ -32,7 +33,7 @@ impl WireField<'_> {
 /// Reads the fields of a message one by one.
 pub(super) struct WireReader<'data, 'name> {
     rest: &'data [u8],
-    /// What Go calls the message, for errors; empty for parts that have no name.
+    /// The message's Go type name, for error messages. Empty for unnamed parts.
     name: &'name str,
 }
 
@@ -41,9 +42,9 @@ impl<'data, 'name> WireReader<'data, 'name> {
         Self { rest: data, name }
     }
 
-    /// The next tag and its value; none at the end.
+    /// Returns the next field's tag and value, or `None` at the end of the message.
     ///
-    /// Order: a field of a type that is not read must be skipped before the next.
+    /// Order: a field whose payload was not consumed must be skipped before the next call.
     pub(super) fn next(&mut self) -> Result<Option<(u32, WireField<'data>)>, ProtobufError> {
         if self.rest.is_empty() {
             return Ok(None);
@@ -64,7 +65,7 @@ impl<'data, 'name> WireReader<'data, 'name> {
         Ok(Some((tag, value)))
     }
 
-    /// Passes over a field that is not known.
+    /// Skips an unknown field.
     pub(super) fn skip(&mut self, wire: WireField<'data>) -> Result<(), ProtobufError> {
         match wire {
             WireField::Other(3) => self.skip_group(),
@@ -74,7 +75,7 @@ impl<'data, 'name> WireReader<'data, 'name> {
         }
     }
 
-    /// Only varints, one behind the other: a packed list.
+    /// Returns the next varint of a packed list, or `None` at the end.
     pub(super) fn packed(&mut self) -> Result<Option<u64>, ProtobufError> {
         if self.rest.is_empty() { Ok(None) } else { self.varint().map(Some) }
     }
@@ -84,7 +85,8 @@ impl<'data, 'name> WireReader<'data, 'name> {
         let tag = u32::try_from(key >> 3).ok().filter(|tag| *tag != 0);
         let wire_type = u8::try_from(key & 7).unwrap_or(7);
         let illegal = || {
-            // Compat: Go prints the tag as 32 bits with a sign, and the whole key as the type.
+            // Compat: Go prints the tag as a signed 32-bit integer, and the whole key as the wire
+            // type.
             let tag = (key >> 3) & u64::from(u32::MAX);
             let tag = u32::try_from(tag).unwrap_or(0).cast_signed();
             let message = if self.name.is_empty() { "Generated" } else { self.name };
@@ -148,7 +150,7 @@ fn end() -> ProtobufError {
 }
 
 /// Writes a message from its end to its beginning, so that every length is known when it is
-/// written. What is held is the message backwards.
+/// written. The buffer holds the bytes in reverse order.
 #[derive(Default)]
 pub(super) struct Backwards {
     reversed: Vec<u8>,
@@ -193,13 +195,13 @@ impl Backwards {
         self.length(tag, before);
     }
 
-    /// The length and the key of what was written since `before`.
+    /// Writes the length and the field key for the bytes written since offset `before`.
     pub(super) fn length(&mut self, tag: u32, before: usize) {
         self.varint(u64::try_from(self.len() - before).unwrap_or(u64::MAX));
         self.key(tag, 2);
     }
 
-    /// The message, forwards.
+    /// Returns the encoded message in normal byte order.
     pub(super) fn into_bytes(mut self) -> bytes::Bytes {
         self.reversed.reverse();
         self.reversed.into()

@@ -1,4 +1,4 @@
-//! From a value to bytes, as Go's generated code writes them: from the end to the beginning.
+//! Encodes a JSON value as protobuf, from the end to the beginning like Go's generated code.
 //!
 //! Must not know: where the bytes go.
 
@@ -83,7 +83,7 @@ impl<'schema> Write<'schema> {
 
     fn field(&mut self, field: &'schema Field, value: &Value) -> EncodeResult {
         match (&field.shape, value) {
-            // Absent lists and maps, and what has an absent form in Go, are not written.
+            // Absent lists, maps and bytes, and nil Go pointers, are not written.
             (
                 Shape::List(_) | Shape::WrappedList(_) | Shape::Map(_) | Shape::Bytes,
                 Value::Null,
@@ -95,7 +95,7 @@ impl<'schema> Write<'schema> {
             (Shape::Map(element), Value::Object(entries)) => {
                 for (key, item) in entries.iter().rev() {
                     let before = self.out.len();
-                    // Bytes that Go holds as nil are left out of an entry.
+                    // A map entry omits its value if that is a nil byte slice in Go.
                     if !(item.is_null() && **element == Shape::Bytes) {
                         self.tagged(SECOND, element, item)?;
                     }
@@ -108,7 +108,7 @@ impl<'schema> Write<'schema> {
         }
     }
 
-    /// A value with its key. Null is the zero value.
+    /// Writes a value with its field key. Null is written as the zero value.
     fn tagged(&mut self, tag: u32, shape: &'schema Shape, value: &Value) -> EncodeResult {
         match shape {
             Shape::Bool => {
@@ -135,7 +135,7 @@ impl<'schema> Write<'schema> {
         Ok(())
     }
 
-    /// What has a length before it.
+    /// Writes the payload of a length-delimited field.
     fn delimited(&mut self, shape: &'schema Shape, value: &Value) -> EncodeResult {
         match shape {
             Shape::String => self.out.bytes(text(value)?.as_bytes()),

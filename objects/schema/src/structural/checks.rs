@@ -1,8 +1,10 @@
-//! Whether an `openAPIV3Schema` may stand in a definition.
+//! Validates the `openAPIV3Schema` of a CRD.
 //!
-//! It is judged as it was written, since much of what is refused has no place in a structural
-//! schema. Rules in CEL are checked for their form alone; the room of CEL compiles them. Must not
-//! know: what else a definition has.
+//! The schema is validated as raw JSON, because a structural schema cannot represent many of the
+//! constructs that are rejected. CEL rules are only checked for their form; the CEL crate compiles
+//! them.
+//!
+//! Must not know: the other parts of a CRD.
 //!
 //! *Source*: `validateCustomResourceDefinitionValidation` of apiextensions-apiserver 1.37.
 
@@ -19,8 +21,8 @@ use crate::Value;
 
 static NULL: Value = Value::Null;
 
-/// What may stand beside the properties of an object whose status is a part of its own, in the
-/// order and the words of Go's fields.
+/// The keywords allowed at the schema root if the status subresource is enabled, with the names and
+/// order of Go's struct fields.
 const AT_ROOT: [&str; 22] = [
     "Description",
     "Type",
@@ -46,8 +48,8 @@ const AT_ROOT: [&str; 22] = [
     "XValidations",
 ];
 
-/// What is wrong with the schema of one version. `has_status` says that its objects have the
-/// subresource.
+/// Returns the validation errors of one version's schema. `has_status` is true if the version has
+/// the status subresource.
 #[must_use]
 pub fn check(at: &SchemaPath<'_>, schema: &Value, has_status: bool) -> Vec<Fault> {
     let mut faults = Vec::new();
@@ -74,7 +76,7 @@ pub fn check(at: &SchemaPath<'_>, schema: &Value, has_status: bool) -> Vec<Fault
     faults
 }
 
-/// Whether a schema is structural: what is wrong with it otherwise.
+/// Returns the reasons why a schema is not structural; the list is empty if it is.
 #[must_use]
 pub fn check_structure(at: &SchemaPath<'_>, schema: &Value) -> Vec<Fault> {
     structure::check(at, schema)
@@ -102,7 +104,7 @@ fn beside_status(at: &SchemaPath<'_>, schema: &Value, map: &Map<String, Value>) 
     Some(Fault::invalid(at, schema.clone(), words))
 }
 
-/// The members of a schema; empty if it is not an object.
+/// Returns the members of a schema, or an empty map if the schema is not an object.
 fn members(schema: &Value) -> &Map<String, Value> {
     static EMPTY: std::sync::LazyLock<Map<String, Value>> = std::sync::LazyLock::new(Map::new);
     schema.as_object().unwrap_or(&EMPTY)
@@ -124,7 +126,8 @@ fn properties(map: &Map<String, Value>) -> &Map<String, Value> {
     members(map.get("properties").unwrap_or(&NULL))
 }
 
-/// A schema below; none for a boolean or a list.
+/// Returns the child schema under a keyword, or `None` if the keyword is missing or holds a boolean
+/// or a list.
 fn below<'a>(map: &'a Map<String, Value>, name: &str) -> Option<&'a Value> {
     map.get(name).filter(|value| value.is_object())
 }

@@ -1,4 +1,4 @@
-//! Fills in what was left out of an object.
+//! Applies a schema's defaults to the omitted fields of an object.
 
 use super::{AdditionalProperties, StructuralSchema};
 use crate::Value;
@@ -43,7 +43,7 @@ impl StructuralSchema {
         self.add_defaults(value);
     }
 
-    /// Whether the schema has any defaults.
+    /// Returns whether the schema has a default at any depth.
     #[must_use]
     pub fn has_defaults(&self) -> bool {
         self.default.is_some()

@@ -1,47 +1,48 @@
-//! What is wrong with an object or with a schema, in Kubernetes' words.
+//! Validation errors (faults) of an object or a schema, with Kubernetes' messages.
 //!
-//! Must not know: how a refusal is answered.
+//! Must not know: how errors become an HTTP response.
 
 use super::SchemaPath;
 use crate::Value;
 use crate::size::memory_bytes;
 
-/// A search of an object stops after so many faults. The object is rejected in any case.
+/// The number of errors after which validation stops. The object is rejected either way.
 pub(super) const FAULTS_MAX: usize = 2000;
-/// A search also stops after faults of so many bytes: each can repeat a long path or `enum`.
+/// The total size of errors after which validation stops. Each error can repeat a long path or
+/// `enum` list.
 const FAULT_BYTES_MAX: usize = 4 << 20;
 
-/// The sort of a fault, as the causes of a refusal name it.
+/// The type of a validation error, as reported in the `causes` of an error response.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum FaultKind {
-    /// A value that must be unique is there twice.
+    /// A value that must be unique occurs twice.
     Duplicate,
-    /// Nothing may stand here.
+    /// The field must not be set.
     Forbidden,
     /// A malformed value.
     Invalid,
     /// A value of the wrong type.
     InvalidType,
-    /// Something must stand here.
+    /// A required field is missing.
     Required,
-    /// More characters than allowed.
+    /// A string has more characters than allowed.
     TooLong,
-    /// More elements or members than allowed.
+    /// A list or object has more elements than allowed.
     TooMany,
-    /// A value that is not one of those allowed.
+    /// The value is not among the allowed values.
     Unsupported,
 }
 
-/// One fault.
+/// A validation error.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct Fault {
-    /// The path of the field; empty where no field is to blame.
+    /// The path of the field, or empty if the error is not about a specific field.
     pub path: String,
-    /// Its sort.
+    /// The type of the error.
     pub kind: FaultKind,
-    /// The value that is shown, if any.
+    /// The invalid value to display in the message, if any.
     pub value: Option<Value>,
-    /// What ends the sentence; may be empty.
+    /// The explanation at the end of the message. May be empty.
     pub detail: String,
 }
 
@@ -55,7 +56,7 @@ impl Fault {
         Self { path: at.text(), kind, value, detail: detail.into() }
     }
 
-    /// Returns about how many bytes the fault takes.
+    /// Returns the approximate memory size of the error, in bytes.
     pub(super) fn memory_bytes(&self) -> usize {
         self.path.len() + self.detail.len() + self.value.as_ref().map_or(0, memory_bytes)
     }
@@ -88,7 +89,7 @@ impl Fault {
     }
 }
 
-/// The faults that a search has found. Those beyond the limits are dropped.
+/// The errors collected during a validation. Errors beyond the count and size limits are dropped.
 #[derive(Default)]
 pub(super) struct Faults {
     list: Vec<Fault>,

@@ -1,16 +1,16 @@
-//! The formats of strings that a schema may name.
+//! Validates the string formats that a schema can specify.
 //!
-//! *Source*: kube-openapi's `validation/strfmt`. Must not know: where a text stands.
+//! *Source*: kube-openapi's `validation/strfmt`. Must not know: which field a string belongs to.
 
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 use std::sync::LazyLock;
 
 use regex::Regex;
 
-/// Whether a text has a form.
+/// A function that checks whether a string has a format.
 type Fits = fn(&str) -> bool;
 
-/// By their names without dashes.
+/// The check for each format, keyed by the format's name without dashes.
 const FORMATS: [(&str, Fits); 25] = [
     ("bsonobjectid", |text| text.len() == 24 && is_hex(text)),
     ("uri", is_uri),
@@ -39,7 +39,7 @@ const FORMATS: [(&str, Fits); 25] = [
     ("k8sshortname", |text| text.len() <= 63 && is_label(text)),
 ];
 
-/// The check for a format; `None` if the format is unknown.
+/// Returns the check for a format, or `None` if the format is unknown.
 pub(super) fn of(format: &str) -> Option<Fits> {
     let name = format.replace('-', "");
     if name == "k8slongname" {
@@ -48,8 +48,8 @@ pub(super) fn of(format: &str) -> Option<Fits> {
     FORMATS.iter().find(|(known, _)| *known == name).map(|(_, fits)| *fits)
 }
 
-/// Whether values of a type are held to a format; others are skipped. `kind` is what the schema
-/// says in `type`.
+/// Returns whether a format is validated for values of a type; other formats are ignored. `kind` is
+/// the schema's `type`.
 #[must_use]
 pub fn is_known(kind: &str, format: &str) -> bool {
     match kind {
@@ -94,7 +94,7 @@ fn is_long_label(text: &str) -> bool {
         && text.bytes().next_back().is_some_and(is_edge)
 }
 
-/// The 32 digits of a UUID, whose dashes may be missing.
+/// Returns the 32 hex digits of a UUID. The dashes are optional.
 fn uuid(text: &str) -> Option<[u8; 32]> {
     let mut rest = text;
     let mut digits = String::with_capacity(32);
@@ -112,7 +112,8 @@ fn is_variant_1(digit: u8) -> bool {
     matches!(digit.to_ascii_lowercase(), b'8' | b'9' | b'a' | b'b')
 }
 
-/// Compat: what a request line could name: an absolute URI, or a path.
+/// Compat: accepts any URI that is valid in an HTTP request line, that is, an absolute URI or an
+/// absolute path.
 fn is_uri(text: &str) -> bool {
     let is_clean = !text.is_empty() && !text.chars().any(char::is_control);
     let mut escapes = text.split('%').skip(1);
@@ -127,7 +128,7 @@ fn is_uri(text: &str) -> bool {
     is_scheme && !host.flatten().is_some_and(|host| host.contains([' ', '<', '>', '"']))
 }
 
-/// `a@b`, or `Name <a@b>`.
+/// Accepts an email address of the form `a@b` or `Name <a@b>`.
 fn is_email(text: &str) -> bool {
     let text = text.trim();
     let address = match text.strip_suffix('>') {
@@ -152,7 +153,7 @@ fn is_hostname(text: &str) -> bool {
             && part.ends_with(is_known)
     };
     let Some((parts, top)) = text.rsplit_once('.') else {
-        // Compat: a name without dots has one dash at most, behind its first letter.
+        // Compat: a host name without dots may have only one dash, right after its first character.
         let mut inner = text.chars().skip(1).peekable();
         inner.next_if_eq(&'-');
         return text.len() <= 63 && text.starts_with(is_known) && inner.all(is_known);
@@ -161,7 +162,7 @@ fn is_hostname(text: &str) -> bool {
     text.len() <= 255 && is_top && parts.split('.').all(is_part)
 }
 
-/// Compat: numbers may have zeros before them.
+/// Parses an IP address. Compat: IPv4 octets may have leading zeros.
 fn address(text: &str) -> Option<IpAddr> {
     if text.contains(':') {
         return text.parse().ok().map(IpAddr::V6);
@@ -186,7 +187,7 @@ fn is_cidr(text: &str) -> bool {
     is_number && bits.parse::<u8>().is_ok_and(|bits| bits <= most)
 }
 
-/// 6, 8 or 20 bytes, by two digits or by four.
+/// Accepts a MAC address of 6, 8 or 20 bytes, in groups of two or four hex digits.
 fn is_mac(text: &str) -> bool {
     let separator = text.chars().find(|c| ":-.".contains(*c)).unwrap_or(':');
     let digits = if separator == '.' { 4 } else { 2 };
@@ -195,7 +196,7 @@ fn is_mac(text: &str) -> bool {
     [6, 8, 20].contains(&bytes) && parts.iter().all(|part| part.len() == digits && is_hex(part))
 }
 
-/// What is left without spaces and dashes.
+/// Returns the bytes of a string without whitespace and dashes.
 fn bare(text: &str) -> Vec<u8> {
     text.bytes().filter(|byte| !byte.is_ascii_whitespace() && *byte != b'-').collect()
 }
@@ -238,7 +239,7 @@ fn is_credit_card(text: &str) -> bool {
     is_issued && digits.iter().rev().enumerate().map(value).sum::<u32>() % 10 == 0
 }
 
-/// `2006-01-02`
+/// Accepts a date of the form `2006-01-02`.
 fn is_date(text: &str) -> bool {
     let number = |part: &str, length| {
         let is_number = part.len() == length && part.bytes().all(|byte| byte.is_ascii_digit());
@@ -261,7 +262,7 @@ fn is_date(text: &str) -> bool {
     (1..=days).contains(&day)
 }
 
-/// A date, `T`, and a time of day with its offset.
+/// Accepts a date, followed by `T` and a time of day with a zone offset.
 fn is_date_time(text: &str) -> bool {
     static TIME: LazyLock<Option<Regex>> = LazyLock::new(|| {
         let pattern =
@@ -273,7 +274,7 @@ fn is_date_time(text: &str) -> bool {
     parts.next().is_some_and(is_date) && parts.next().is_some_and(|time| matches(&TIME, time))
 }
 
-/// Go's durations, and words for them: `2 weeks`.
+/// Accepts Go's duration syntax, and spelled-out units such as `2 weeks`.
 fn is_duration(text: &str) -> bool {
     const UNITS: [&str; 17] = [
         "ns", "us", "µs", "ms", "s", "m", "h", "hr", "d", "w", "wk", "nano", "micro", "milli",

@@ -1,4 +1,4 @@
-//! Lists whose elements must differ: sets, and lists that are maps by some keys.
+//! Finds duplicate elements in lists whose list type is `set` or `map`.
 
 use std::collections::HashMap;
 
@@ -8,7 +8,7 @@ use crate::Value;
 use crate::types::ListType;
 
 impl StructuralSchema {
-    /// The elements that are there twice where they must differ.
+    /// Returns an error for each duplicate element in a list of type `set` or `map`.
     #[must_use]
     pub fn duplicates(&self, value: &Value) -> Vec<Fault> {
         let mut faults = Vec::new();

@@ -1,8 +1,9 @@
-//! Numbers as Go holds them and prints them in refusals.
+//! Represents numbers as Go does, and formats them like Go for error messages.
 
 use crate::Value;
 
-/// What Go's decoder makes of a JSON number: an integer where it is written as one and fits.
+/// A JSON number as Go decodes it: an integer if it is written as one and fits in `i64`, otherwise
+/// a float.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub(super) enum Number {
     Integer(i64),
@@ -24,19 +25,19 @@ impl Number {
     }
 }
 
-/// Whether a float is a whole number that JSON can carry without loss.
+/// Returns whether a float is a whole number that JSON can represent exactly.
 pub(super) fn is_integral(value: f64) -> bool {
     const EXACT_MAX: f64 = 9_007_199_254_740_991.0;
     value.is_finite() && value.abs() <= EXACT_MAX && value.fract() == 0.0
 }
 
-/// A bound of a schema where the value is an integer.
+/// Truncates a schema's bound for comparison with an integer value.
 #[expect(clippy::cast_possible_truncation, reason = "Go cuts it off as well")]
 pub(super) fn truncated(bound: f64) -> i64 {
     bound as i64
 }
 
-/// A float as Go's `%v` prints it.
+/// Formats a float like Go's `%v`.
 pub(super) fn go_text(value: f64) -> String {
     let plain = format!("{value:e}");
     let Some((digits, exponent)) = plain.split_once('e') else { return plain };

@@ -1,45 +1,46 @@
-//! A place in an object or in a schema, as refusals name it.
+//! Field paths within an object or a schema, for error messages.
 //!
-//! Invariant: walking costs no allocation; the path becomes text only when something is wrong.
+//! Invariant: traversal does not allocate; a path is converted to text only when there is an error.
 
 use std::fmt::Write as _;
 
-/// The most bytes that a path shows of one name. Each fault below a name repeats it.
+/// The maximum number of bytes of a field name that a path displays. Every error below a field
+/// repeats its name.
 const NAME_BYTES_MAX: usize = 1024;
 
-/// A path, chained to its beginning by references.
+/// A field path, stored as a chain of references to its parent paths.
 #[derive(Clone, Copy, Debug)]
 pub enum SchemaPath<'a> {
-    /// The beginning; empty for the object itself.
+    /// The start of the path; empty for the object itself.
     Root(&'a str),
-    /// A member, or several joined by dots.
+    /// A field name, or several names joined by dots.
     Field(&'a SchemaPath<'a>, &'a str),
     /// An element of a list.
     Index(&'a SchemaPath<'a>, usize),
-    /// An entry of a map, in brackets.
+    /// A map key, displayed in brackets.
     Key(&'a SchemaPath<'a>, &'a str),
 }
 
 impl<'a> SchemaPath<'a> {
-    /// A member of what stands here.
+    /// Returns this path extended by a field name.
     #[must_use]
     pub fn field(&'a self, name: &'a str) -> Self {
         Self::Field(self, name)
     }
 
-    /// An element of the list here.
+    /// Returns this path extended by a list index.
     #[must_use]
     pub fn index(&'a self, index: usize) -> Self {
         Self::Index(self, index)
     }
 
-    /// An entry of the map here.
+    /// Returns this path extended by a map key.
     #[must_use]
     pub fn key(&'a self, key: &'a str) -> Self {
         Self::Key(self, key)
     }
 
-    /// The path as Kubernetes writes it: `spec.parts[0].name`.
+    /// Formats the path as Kubernetes does: `spec.parts[0].name`.
     #[must_use]
     pub fn text(&self) -> String {
         let mut text = String::new();

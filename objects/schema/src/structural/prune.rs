@@ -6,12 +6,12 @@ use super::{AdditionalProperties, SchemaPath, StructuralSchema};
 use crate::Value;
 use crate::decode::FINDINGS_BYTES_MAX;
 
-/// What every resource has, whatever its schema says.
+/// The fields that every resource has, regardless of its schema.
 const OF_EVERY_RESOURCE: [&str; 3] = ["apiVersion", "kind", "metadata"];
 
 impl StructuralSchema {
-    /// Turns pruning off at every level, as `spec.preserveUnknownFields` of a definition does. The
-    /// schema still validates.
+    /// Turns pruning off at every level, as a CRD's `spec.preserveUnknownFields` does. The schema
+    /// still validates.
     pub fn stop_pruning(&mut self) {
         (self.is_unpruned, self.keeps_unknown) = (true, true);
         self.properties.values_mut().for_each(Self::stop_pruning);
@@ -23,8 +23,8 @@ impl StructuralSchema {
         }
     }
 
-    /// Drops what the schema of a whole object does not know; the paths of that, sorted. The
-    /// list ends after about 1 MiB of text.
+    /// Removes unknown fields from a whole object, and returns their sorted paths. The list is cut
+    /// off after about 1 MiB of text.
     pub fn prune(&self, object: &mut Value) -> Vec<String> {
         if self.is_unpruned {
             return Vec::new();
@@ -38,7 +38,7 @@ impl StructuralSchema {
         dropped
     }
 
-    /// The same for a part of an object, without a list of what is dropped.
+    /// Removes unknown fields from a part of an object, without recording their paths.
     pub(super) fn prune_part(&self, value: &mut Value) {
         Pruning { dropped: Vec::new(), bytes_left: 0 }.value(
             Some(self),
@@ -48,7 +48,7 @@ impl StructuralSchema {
         );
     }
 
-    /// Drops nulls where none may stand, unless a default takes their place.
+    /// Removes nulls from non-nullable fields, except where a default will replace the null.
     pub fn drop_nulls(&self, value: &mut Value) {
         if self.is_unpruned {
             return;
@@ -75,7 +75,7 @@ impl StructuralSchema {
 struct Pruning {
     /// The paths of the dropped fields.
     dropped: Vec<String>,
-    /// How much more text `dropped` may take.
+    /// The number of bytes that may still be added to `dropped`.
     bytes_left: usize,
 }
 
@@ -88,8 +88,8 @@ impl Pruning {
         }
     }
 
-    /// Without a schema all fields are unknown. `keeps` is set inside a list that preserves unknown
-    /// fields.
+    /// Prunes a value. Without a schema all fields are unknown. `keeps` is set inside a list that
+    /// preserves unknown fields.
     fn value(
         &mut self,
         schema: Option<&StructuralSchema>,
@@ -134,7 +134,8 @@ impl Pruning {
                 (None, AdditionalProperties::Of(schema)) => {
                     self.value(Some(schema), false, value, &place);
                 }
-                // Compat: what may hold anything holds no members all the same.
+                // Compat: a boolean `additionalProperties` keeps the member, but the fields inside
+                // the member are pruned.
                 (None, AdditionalProperties::Any(_)) => self.value(None, false, value, &place),
                 (None, AdditionalProperties::Unstated) if keeps => {}
                 (None, AdditionalProperties::Unstated) => {

@@ -1,7 +1,9 @@
-//! Reads the `openAPIV3Schema` of a definition.
+//! Parses the `openAPIV3Schema` of a CRD.
 //!
-//! What makes no structural schema is skipped here: [`super::checks`] refuses it before a
-//! definition is taken. Must not know: what a valid schema is.
+//! Constructs that are not structural are skipped here; [`super::checks`] rejects them before a CRD
+//! is accepted.
+//!
+//! Must not know: the rules for a valid schema.
 
 use serde_json::Map;
 
@@ -9,7 +11,7 @@ use super::{AdditionalProperties, Limits, StructuralSchema, formats};
 use crate::Value;
 use crate::types::{ListType, MapType, Name};
 
-/// What no structural schema has, as `definitions` or `$ref`.
+/// The keywords that a structural schema cannot contain, such as `definitions` or `$ref`.
 const UNSUPPORTED: [&str; 7] =
     ["id", "schema", "$ref", "patternProperties", "dependencies", "additionalItems", "definitions"];
 
@@ -25,9 +27,9 @@ pub enum UnsupportedSchema {
 }
 
 impl StructuralSchema {
-    /// The schema that a definition gives.
+    /// Parses a CRD's `openAPIV3Schema`.
     ///
-    /// *Errors*: it has something that no structural schema can have.
+    /// *Errors*: the schema uses a construct that a structural schema cannot represent.
     pub fn read(schema: &Value) -> Result<Self, UnsupportedSchema> {
         let Some(map) = schema.as_object() else { return Ok(Self::default()) };
         for name in UNSUPPORTED {
@@ -58,7 +60,7 @@ impl StructuralSchema {
             additional: additional(map.get("additionalProperties"))?,
             limits: limits(map)?,
         };
-        // Compat: what the schema does not know is dropped from its own defaults too.
+        // Compat: unknown fields are also pruned from the schema's own defaults.
         if let Some(mut default) = read.default.take() {
             read.prune_part(&mut default);
             read.default = Some(default);
@@ -129,7 +131,7 @@ fn additional(said: Option<&Value>) -> Result<AdditionalProperties, UnsupportedS
     })
 }
 
-/// None where nothing is limited, as in most nodes.
+/// Parses the value constraints of a node. Returns `None` if there are none, as in most nodes.
 fn limits(map: &Map<String, Value>) -> Result<Option<Box<Limits>>, UnsupportedSchema> {
     const LIMITING: [&str; 18] = [
         "format",

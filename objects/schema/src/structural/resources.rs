@@ -1,4 +1,4 @@
-//! Objects inside an object: `x-kubernetes-embedded-resource`.
+//! Handles resources embedded in an object (`x-kubernetes-embedded-resource`).
 
 use values::formats;
 
@@ -9,10 +9,10 @@ use crate::typed;
 use crate::types::Schema;
 
 impl StructuralSchema {
-    /// Brings the metadata of the objects inside an object into their canonical form; the paths of
-    /// what they do not know.
+    /// Normalizes the metadata of all embedded resources, and returns the paths of the unknown
+    /// metadata fields that were dropped.
     ///
-    /// *Errors*: metadata that has values of wrong types.
+    /// *Errors*: the metadata contains a value of the wrong type.
     pub fn normalize_resources(&self, object: &mut Value) -> Result<Vec<String>, Fault> {
         let mut dropped = Vec::new();
         self.each_resource(&SchemaPath::Root(""), object, &mut |at, resource| {
@@ -22,7 +22,8 @@ impl StructuralSchema {
         Ok(dropped)
     }
 
-    /// What is wrong with the type of the objects inside an object. `look` is shown their metadata.
+    /// Validates `apiVersion` and `kind` of all embedded resources, and calls `look` with the
+    /// metadata of each.
     pub fn check_resources(
         &self,
         object: &mut Value,
@@ -42,7 +43,7 @@ impl StructuralSchema {
         faults
     }
 
-    /// Whether objects can stand inside.
+    /// Returns whether the schema contains an embedded resource at any depth.
     #[must_use]
     pub fn has_resources(&self) -> bool {
         self.is_resource
@@ -110,7 +111,7 @@ fn normalize(
     Ok(())
 }
 
-/// An object says what it is.
+/// Checks that an embedded resource has a valid `apiVersion` and `kind`.
 fn check_type(at: &SchemaPath<'_>, resource: &Value, faults: &mut Vec<Fault>) {
     for name in ["apiVersion", "kind"] {
         let place = at.field(name);

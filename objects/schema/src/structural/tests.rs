@@ -1,4 +1,5 @@
-//! What a schema makes of objects, in the words of kube-apiserver 1.37.
+//! Tests pruning, defaulting and validation by a structural schema, against the messages of
+//! kube-apiserver 1.37.
 
 use serde_json::json;
 

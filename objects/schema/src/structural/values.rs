@@ -1,10 +1,12 @@
-//! Whether an object fits its schema.
+//! Validates an object against its structural schema.
 //!
-//! *Source*: kube-openapi's `validation/validate`, whose words users read: which fault of several
-//! alternatives is reported depends on how many checks each passed, so checks are counted as there.
+//! *Source*: kube-openapi's `validation/validate`, whose messages users see. When several
+//! alternatives fail, it reports the alternative that passed the most checks, so checks are counted
+//! the same way here.
 //!
-//! Invariant: a part that is invalid and was so before, unchanged, is not a fault. Must not know:
-//! what the metadata of an object must be.
+//! Invariant: an invalid value that an update leaves unchanged is not an error (ratcheting).
+//!
+//! Must not know: the rules for object metadata.
 
 use std::collections::{HashMap, HashSet};
 
@@ -17,7 +19,8 @@ use crate::Value;
 use crate::types::{ListType, Name};
 
 impl StructuralSchema {
-    /// What is wrong with a value, which may replace an old one. Paths begin at `root`.
+    /// Returns the validation errors of a value. `old` is the previous value in an update. Error
+    /// paths start with `root`.
     #[must_use]
     pub fn validate(&self, root: &str, value: &Value, old: Option<&Value>) -> Vec<Fault> {
         let old = old.map(|value| Old { value, schema: self });
@@ -33,7 +36,7 @@ impl StructuralSchema {
         faults
     }
 
-    /// The judgement of a value; nothing is wrong with what did not change.
+    /// Validates a value, ignoring its errors if the value is unchanged from the old one.
     fn judge(&self, at: &SchemaPath<'_>, value: &Value, old: Option<Old<'_>>) -> Judgement {
         let mut judgement = self.check(at, value, old);
         if !judgement.faults.is_empty() && old.is_some_and(|old| old.value == value) {
@@ -162,7 +165,7 @@ impl StructuralSchema {
                 Number::Float(_) => factor > 0.0,
             };
             if !is_factor {
-                // Compat: of an integer, the factor is cut off as well.
+                // Compat: for an integer value, the factor is truncated too.
                 let (path, factor) = (at.text(), bound(number, factor));
                 let detail =
                     format!("factor MultipleOf declared for {path} must be positive: {factor}");
@@ -194,7 +197,7 @@ impl StructuralSchema {
         faults
     }
 
-    /// A number that its format cannot hold.
+    /// Returns an error if a number is out of range for its type and format.
     fn range_fault(&self, limits: &Limits, at: &SchemaPath<'_>, number: Number) -> Option<Fault> {
         let format = limits.format.as_str();
         let fits = match (self.kind.as_str(), format, number) {
@@ -277,7 +280,8 @@ impl StructuralSchema {
                 }
                 _ => continue,
             };
-            // Compat: the version of an object is not the same one in the old and in the new.
+            // Compat: `kind` and `apiVersion` are never ratcheted, because the old and new object
+            // may have different versions.
             let is_type =
                 matches!(at, SchemaPath::Root("")) && ["kind", "apiVersion"].contains(&&**name);
             let old = old.filter(|_| !is_type).and_then(|old| old.member(name));
@@ -291,7 +295,7 @@ impl StructuralSchema {
     }
 }
 
-/// The previous value at a place, with the schema that identifies its list elements.
+/// The previous value of a field, with the schema that identifies its list elements.
 #[derive(Clone, Copy)]
 struct Old<'a> {
     value: &'a Value,
@@ -304,17 +308,17 @@ impl<'a> Old<'a> {
         Some(Self { value: self.value.get(name)?, schema })
     }
 
-    /// Indexes the elements by their keys; only lists that are maps have keys.
+    /// Indexes the old list elements by their keys. Only lists of type `map` have keys.
     fn elements(self) -> Option<OldElements<'a>> {
         let ListType::Map(keys) = &self.schema.list else { return None };
-        // Order: of elements with equal keys, the first counts.
+        // Order: if several elements have the same key, the first one wins.
         let items = self.value.as_array()?.iter().rev();
         let by_key = items.map(|item| (key_of(keys, item), item)).collect();
         Some(OldElements { keys, by_key, schema: self.schema.items()? })
     }
 }
 
-/// The previous elements of a list that is a map.
+/// The previous elements of a list of type `map`, indexed by key.
 struct OldElements<'a> {
     keys: &'a [Name],
     by_key: HashMap<Vec<Option<&'a Value>>, &'a Value>,
@@ -332,7 +336,7 @@ fn key_of<'a>(keys: &[Name], element: &'a Value) -> Vec<Option<&'a Value>> {
     keys.iter().map(|key| element.get(&**key)).collect()
 }
 
-/// Faults, and how many checks were passed on the way.
+/// The result of a validation: the errors and the number of checks that passed.
 #[derive(Default)]
 struct Judgement {
     faults: Faults,
@@ -350,7 +354,7 @@ impl Judgement {
     }
 }
 
-/// `allOf`, `anyOf`, `oneOf` and `not`.
+/// Validates a value against `allOf`, `anyOf`, `oneOf` and `not`.
 fn alternatives(
     limits: &Limits,
     at: &SchemaPath<'_>,
@@ -399,8 +403,8 @@ fn alternatives(
     judgement
 }
 
-/// How many alternatives hold, and the judgement of the first of them; of the one that passed the
-/// most checks, if none does.
+/// Returns the number of alternatives that match, and the result of the first match. If none
+/// matches, returns the result of the alternative that passed the most checks.
 fn try_each(
     schemas: &[StructuralSchema],
     at: &SchemaPath<'_>,
@@ -438,7 +442,7 @@ fn too_many(at: &SchemaPath<'_>, count: i64, most: i64) -> Fault {
     Fault::new(at, FaultKind::TooMany, Some(count.into()), detail)
 }
 
-/// One of `enum`.
+/// Checks that a value is listed in the schema's `enum`.
 fn allowed(limits: &Limits, at: &SchemaPath<'_>, value: &Value) -> Option<Fault> {
     let is_same = |allowed: &Value| match (Number::of(allowed), Number::of(value)) {
         (Some(one), Some(other)) => one.as_float().total_cmp(&other.as_float()).is_eq(),
@@ -454,7 +458,7 @@ fn allowed(limits: &Limits, at: &SchemaPath<'_>, value: &Value) -> Option<Fault>
     Some(Fault::unsupported(at, value.clone(), limits.allowed.iter().map(shown)))
 }
 
-/// Compat: the first of the three that fails is reported alone.
+/// Checks `maxLength`, `minLength` and `pattern`. Compat: only the first failure is reported.
 fn text_fault(limits: &Limits, at: &SchemaPath<'_>, text: &str) -> Option<Fault> {
     if limits.length_max.is_none() && limits.length_min.is_none() && limits.pattern.is_none() {
         return None;
@@ -495,12 +499,12 @@ fn fits_bound(number: Number, bound: f64, is_excluded: bool, is_least: bool) -> 
     if order.is_eq() { !is_excluded } else { order.is_gt() == is_least }
 }
 
-/// A number that is not what it should be.
+/// Builds the error for a number that violates a constraint.
 fn should_be(at: &SchemaPath<'_>, value: &Value, words: &str) -> Fault {
     Fault::invalid(at, value.clone(), format!("{} in body should be {words}", at.text()))
 }
 
-/// The factor of a schema as a refusal of it shows it.
+/// Returns the `multipleOf` factor as displayed in the error for a non-positive factor.
 fn shown_factor(number: Number, limits: &Limits) -> Value {
     let factor = limits.multiple_of.unwrap_or_default();
     match number {
@@ -509,7 +513,7 @@ fn shown_factor(number: Number, limits: &Limits) -> Value {
     }
 }
 
-/// A bound as it is shown for such a number.
+/// Formats a bound for an error message, truncating it if the validated number is an integer.
 fn bound(number: Number, bound: f64) -> String {
     match number {
         Number::Integer(_) => truncated(bound).to_string(),

@@ -1,26 +1,27 @@
-//! Lists and maps that were sent, and are empty.
+//! Finds the empty lists and maps in an object that a client sent.
 //!
-//! Go distinguishes an empty list from a missing one until it has stored the object, and so do
-//! Kubernetes' messages and a few of its comparisons.
+//! Go distinguishes an empty list from a missing one until the object is stored, and so do
+//! Kubernetes' error messages and a few of its comparisons.
 
 use std::fmt::{Arguments, Write as _};
 
 use crate::Value;
 use crate::types::{Schema, Shape, TypeId};
 
-/// Parts with a longer path are left out: each would hold its own copy of a client's long key.
+/// The maximum path length of a reported empty list or map. Without a limit, each would hold its
+/// own copy of a client's long key.
 const PATH_BYTES_MAX: usize = 256;
 
-/// An empty list or map of an object. Normalising removes it.
+/// An empty list or map in an object. Normalization removes it.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct EmptyPart {
-    /// Its path as messages have it: `spec.rules[0].verbs`.
+    /// The path as written in error messages, such as `spec.rules[0].verbs`.
     pub path: String,
-    /// `[]` or `{}`.
+    /// The empty value: `[]` or `{}`.
     pub value: Value,
 }
 
-/// The empty lists and maps of a value that is not normalised yet.
+/// Returns the empty lists and maps of a value that has not been normalized yet.
 pub fn empty_parts(schema: &Schema, id: TypeId, value: &Value) -> Vec<EmptyPart> {
     let mut search = EmptyPartSearch { schema, path: String::new(), found: Vec::new() };
     search.visit(&Shape::Object(id), value, format_args!(""));

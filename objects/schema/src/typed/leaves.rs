@@ -1,5 +1,4 @@
-//! What has no fields: numbers, texts, and the types that Go reads and writes by methods of their
-//! own.
+//! Normalizes leaf values: numbers, strings, and the Go types that have custom JSON encoding.
 //!
 //! Must not know: structs.
 
@@ -14,7 +13,7 @@ use super::{Mismatch, WalkResult};
 use crate::Value;
 use crate::types::{RawForm, Shape};
 
-/// Brings a value that is not null into the form in which Go prints it.
+/// Converts a non-null leaf value to the form in which Go encodes it.
 pub(super) fn normalize(shape: &Shape, value: &mut Value) -> WalkResult {
     match shape {
         Shape::Bool if value.is_boolean() => Ok(()),
@@ -39,7 +38,7 @@ pub(super) fn normalize(shape: &Shape, value: &mut Value) -> WalkResult {
     }
 }
 
-/// What Go writes of a zero value.
+/// Returns the JSON that Go writes for the zero value of a leaf shape.
 pub(super) fn zero(shape: &Shape) -> Value {
     match shape {
         Shape::Bool => Value::Bool(false),
@@ -52,7 +51,7 @@ pub(super) fn zero(shape: &Shape) -> Value {
     }
 }
 
-/// What Go's reflection calls the type.
+/// Returns the type's name as Go's reflection prints it.
 pub(super) fn go_type(shape: &Shape) -> &'static str {
     match shape {
         Shape::Bool => "bool",
@@ -81,7 +80,7 @@ fn integer(value: &Value, min: i64, max: i64, expected: Option<&'static str>) ->
     }
 }
 
-/// Go prints a float without a fraction as an integer.
+/// Converts a float without a fraction to an integer, as Go prints it.
 fn whole_float(value: &mut Value) {
     let Some(float) = value.as_f64().filter(|float| float.fract() == 0.0) else { return };
     if float.abs() < 1e15 {
@@ -103,7 +102,7 @@ fn bytes(value: &mut Value) -> WalkResult {
     }
 }
 
-/// Compat: Go also takes a list of numbers for bytes.
+/// Decodes one element of a byte list. Compat: Go also accepts a list of numbers for a byte slice.
 fn byte(value: &Value) -> Result<u8, Mismatch> {
     match value {
         Value::Null => Ok(0),
@@ -116,7 +115,7 @@ fn byte(value: &Value) -> Result<u8, Mismatch> {
 }
 
 fn base64_text(text: &mut String) -> WalkResult {
-    // Compat: Go's decoder skips line ends within the text.
+    // Compat: Go's base64 decoder skips line breaks.
     if text.contains(['\r', '\n']) {
         text.retain(|letter| letter != '\r' && letter != '\n');
     }
@@ -127,7 +126,8 @@ fn base64_text(text: &mut String) -> WalkResult {
         base64::DecodeError::InvalidByte(at, _) | base64::DecodeError::InvalidLastSymbol(at, _) => {
             at
         }
-        // Compat: Go points at the last group of four, or behind it when that is padded.
+        // Compat: Go reports the offset of the last four-character group, or the end of the text if
+        // it is padded.
         _ if text.ends_with('=') => text.len(),
         _ => text.len() / 4 * 4,
     };
@@ -171,7 +171,8 @@ fn elapsed(value: &mut Value) -> WalkResult {
     Ok(())
 }
 
-/// Numbers and texts are read alike: what Kubernetes parses is the JSON itself.
+/// Normalizes a quantity. Numbers and strings are both accepted, because Kubernetes parses the raw
+/// JSON text.
 fn quantity(value: &mut Value) -> WalkResult {
     whole_float(value);
     let parsed = match &*value {

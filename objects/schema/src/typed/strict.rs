@@ -1,7 +1,9 @@
-//! What strict decoding finds in the text of a body, in the order of the text.
+//! Finds the unknown and duplicate fields that strict decoding reports, in document order.
 //!
-//! A value tree knows neither the order of its keys nor which came twice: the text is read again,
-//! but only when there is something to find. Must not know: what becomes of it.
+//! A value tree records neither key order nor duplicate keys, so the text is parsed again, but only
+//! if there is something to report.
+//!
+//! Must not know: how the findings are used.
 
 use std::collections::HashSet;
 
@@ -13,11 +15,12 @@ use crate::Value;
 use crate::decode::FINDINGS_BYTES_MAX;
 use crate::types::{Schema, Shape, TypeId};
 
-/// Unknown and duplicate fields of a JSON text, in Kubernetes' words and in the order of the text.
+/// Returns Kubernetes' messages for the unknown and duplicate fields of a JSON text, in document
+/// order.
 ///
-/// `value` and `duplicates` are what [`crate::decode::json`] made of the text. Compat: as in Go,
-/// nothing is found inside of unknown fields and of what types decode by a method of their own.
-/// *Shape*: at most 100, each once.
+/// `value` and `duplicates` are the output of [`crate::decode::json`] for the text. Compat: as in
+/// Go, unknown fields and types with a custom decoder are not searched. *Shape*: at most 100
+/// distinct messages.
 pub fn strict_findings(
     schema: &Schema,
     id: TypeId,
@@ -41,7 +44,8 @@ pub fn strict_findings(
     if walk.deserialize(&mut reader).is_ok() {
         return search.found;
     }
-    // Text that only our own reader takes, as bytes that are not UTF-8: in the order of names.
+    // Only Engram's own parser accepts this text (invalid UTF-8, for example), so report the
+    // findings in name order.
     unknown.extend(duplicates);
     unknown
 }
@@ -56,7 +60,8 @@ struct StrictSearch<'schema> {
 }
 
 impl StrictSearch<'_> {
-    /// Adds a part to the path; the length to which it is cut afterwards.
+    /// Appends a field name to the path, and returns the previous length for truncating the path
+    /// afterwards.
     fn enter(&mut self, name: &str) -> usize {
         let length = self.path.len();
         if length > 0 {
@@ -176,7 +181,7 @@ impl<'text> Visitor<'text> for Walk<'_, '_> {
         Ok(())
     }
 
-    // What is of the wrong type has nothing to be found in.
+    // A value of the wrong type has no fields to report.
     fn visit_bool<E>(self, _: bool) -> Result<(), E> {
         Ok(())
     }

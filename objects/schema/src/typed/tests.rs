@@ -1,4 +1,4 @@
-//! What kube-apiserver 1.37.0 makes of the same values.
+//! Tests normalization against the results of kube-apiserver 1.37.0 for the same values.
 
 use serde_json::json;
 
@@ -81,7 +81,7 @@ fn the_zero_time_behind_a_pointer_is_written_as_null() {
     assert_eq!(left["metadata"]["managedFields"][0], json!({"time": null}));
 }
 
-/// The spec of a deployment, and what kube-apiserver 1.37.0 said of it.
+/// Invalid Deployment specs, each with the error that kube-apiserver 1.37.0 returned.
 const REFUSED: &[(&str, &str)] = &[
     (
         r#"{"replicas":"x"}"#,
@@ -245,7 +245,7 @@ fn no_more_than_a_hundred_unknown_fields_are_named() {
     assert_eq!(unknown_fields(schema, id, &Value::Object(many)).len(), 100);
 }
 
-/// What kube-apiserver 1.37.0 found in the same text, in this order.
+/// The expected findings and their order were recorded from kube-apiserver 1.37.0.
 #[test]
 fn strict_findings_stand_in_the_order_of_the_text() {
     let schema = Schema::builtin();

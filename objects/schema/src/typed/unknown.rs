@@ -1,4 +1,4 @@
-//! The fields that a type does not know.
+//! Finds the fields of a value that its type does not declare.
 
 use std::fmt::Write as _;
 
@@ -8,14 +8,14 @@ use crate::Value;
 use crate::decode::FINDINGS_BYTES_MAX;
 use crate::types::{Schema, Shape, TypeId};
 
-/// Kubernetes names no more than these.
+/// The maximum number of unknown or duplicate fields that Kubernetes reports.
 pub(super) const FINDINGS_MAX: usize = 100;
 
-/// The fields that the type does not know, in kube-apiserver's words:
-/// `unknown field "spec.template.spec.containers[0].foo"`.
+/// Returns kube-apiserver's message for each unknown field, such as `unknown field
+/// "spec.template.spec.containers[0].foo"`.
 ///
-/// *Shape*: at most 100, sorted by name within an object. Compat: Kubernetes names them in the
-/// order of the text. Values of the wrong type are skipped: [`super::normalize`] refuses them.
+/// *Shape*: at most 100, sorted by name within an object. Compat: Kubernetes reports them in
+/// document order. Values of the wrong type are skipped, because [`super::normalize`] rejects them.
 pub fn unknown_fields(schema: &Schema, id: TypeId, value: &Value) -> Vec<String> {
     let mut search =
         UnknownFieldSearch { schema, path: Vec::new(), found: Vec::new(), found_bytes: 0 };
@@ -68,7 +68,7 @@ impl<'value> UnknownFieldSearch<'value> {
                     self.path.pop();
                 }
             }
-            // Compat: what Go reads by a method of its own is not searched.
+            // Compat: Go types with a custom decoder are not searched.
             _ => {}
         }
     }

@@ -1,7 +1,8 @@
-//! Takes one container from the status that the server has to the status that it has now.
+//! Advances a simulated container from its stored status to its current status.
 //!
-//! Invariant: an event is recorded only with a change of the status, so it is recorded once.
-//! *Source* of the states, the back-off and the words: the kubelet.
+//! Invariant: an event is recorded only together with a status change, so it is recorded once.
+//!
+//! *Source* of the states, the backoff and the messages: the kubelet.
 
 use controller_runtime::recorder::Severity::{self, Normal, Warning};
 use jiff::Timestamp;
@@ -19,7 +20,7 @@ use crate::program::{self, after, whole_seconds};
 
 /// The exit code of a container that was killed.
 pub(super) const KILLED: i32 = 137;
-/// The pauses before restarts, in seconds and as the kubelet prints them.
+/// The backoff delays before restarts, in seconds and as the kubelet prints them.
 const BACK_OFFS: [(i64, &str); 7] = [
     (0, "0s"),
     (10, "10s"),
@@ -29,11 +30,11 @@ const BACK_OFFS: [(i64, &str); 7] = [
     (160, "2m40s"),
     (300, "5m0s"),
 ];
-/// A container that ran for so many seconds restarts at once.
+/// A container that ran for at least this many seconds restarts without backoff.
 const HEALTHY_SECONDS: i64 = 600;
 const CRASH_LOOP: &str = "CrashLoopBackOff";
 
-/// What a container is for.
+/// The role of a container in its pod.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum ContainerRole {
     Init,
@@ -53,7 +54,7 @@ pub(super) struct SimulatedContainer<'a> {
 }
 
 impl<'a> SimulatedContainer<'a> {
-    /// The container as the pod's status has it.
+    /// Creates the container from its stored status, or in a waiting state if it has no status yet.
     pub(super) fn new(
         pod: &'a Pod,
         spec: &'a Container,
@@ -77,7 +78,7 @@ impl<'a> SimulatedContainer<'a> {
         Some(self.status.state.as_ref()?.running.as_ref()?.started_at.as_ref()?.0)
     }
 
-    /// The exit code, if it has ended for good.
+    /// Returns the exit code if the container has terminated and will not restart.
     pub(super) fn exit_code(&self) -> Option<i32> {
         Some(self.status.state.as_ref()?.terminated.as_ref()?.exit_code)
     }
@@ -86,7 +87,7 @@ impl<'a> SimulatedContainer<'a> {
         self.status.container_id.is_some()
     }
 
-    /// Whether the containers behind it may start.
+    /// Returns whether the containers that come after this container may start.
     pub(super) fn lets_others_start(&self) -> bool {
         match self.role {
             ContainerRole::Init => self.exit_code() == Some(0),
@@ -95,11 +96,12 @@ impl<'a> SimulatedContainer<'a> {
         }
     }
 
-    /// Does everything that is due.
+    /// Applies all state transitions that are due.
     pub(super) fn advance(&mut self) {
         let run = self.program();
         self.follow_spec();
-        // This ends: a start is always now, and only the first restart has no pause.
+        // The loop terminates, because a start always happens at the current time and only the
+        // first restart has no backoff.
         while self.exit_code().is_none() {
             let has_moved = match self.running_since() {
                 Some(started) => self.run(&run, started),
@@ -111,7 +113,7 @@ impl<'a> SimulatedContainer<'a> {
         }
     }
 
-    /// Ends it for good.
+    /// Stops the container permanently.
     pub(super) fn stop(&mut self, exit_code: i32) {
         if self.running_since().is_some() {
             self.record(Normal, "Killing", format!("Stopping container {}", self.spec.name));
@@ -126,7 +128,8 @@ impl<'a> SimulatedContainer<'a> {
     fn program(&self) -> ScriptRun {
         let run = program::of(self.pod, self.spec);
         match (run.end, self.role) {
-            // Else no pod with a real init container would ever start.
+            // An init container with an unknown command succeeds. Otherwise no pod with a real init
+            // container would ever start.
             (ScriptEnd::Unknown, ContainerRole::Init) => {
                 ScriptRun { end: ScriptEnd::Exit(0), ..run }
             }
@@ -137,7 +140,7 @@ impl<'a> SimulatedContainer<'a> {
         }
     }
 
-    /// Takes a new image or new resources over.
+    /// Applies a changed image or changed resources from the spec.
     fn follow_spec(&mut self) {
         if self.exit_code().is_some() {
             return;
@@ -165,7 +168,8 @@ impl<'a> SimulatedContainer<'a> {
         }
     }
 
-    /// Starts it, if its pause is over and its image exists.
+    /// Starts the container if its backoff has ended and its image exists. Returns whether it
+    /// started.
     fn start(&mut self) -> bool {
         if self.waiting_reason() == CRASH_LOOP && !self.back_off() {
             return false;
@@ -189,7 +193,8 @@ impl<'a> SimulatedContainer<'a> {
         true
     }
 
-    /// Returns whether the pause before a restart is over, and reports it if not.
+    /// Returns whether the restart backoff has ended. If not, reports the backoff in the status and
+    /// in an event.
     fn back_off(&mut self) -> bool {
         let last = self.status.last_state.as_ref().and_then(|it| it.terminated.as_ref());
         let times =
@@ -238,7 +243,7 @@ impl<'a> SimulatedContainer<'a> {
         }
     }
 
-    /// Lets it run until now; returns whether it has ended.
+    /// Simulates the running container up to the current time. Returns whether it has terminated.
     fn run(&mut self, run: &ScriptRun, started: Timestamp) -> bool {
         let (spec, annotated) = (self.spec, self.around.probes_annotated);
         let prober = Prober { pod: self.pod, container: spec, run, started, annotated };
@@ -273,7 +278,8 @@ impl<'a> SimulatedContainer<'a> {
         }
         let readiness = prober.times("readiness", spec.readiness_probe.as_ref(), up);
         let (is_up, was_ready) = (self.has_come(up), self.status.ready);
-        // A new process does not know for how long the annotation has been there.
+        // After a restart, this process does not know how long the annotation has been set, so an
+        // unready container stays unready.
         let stays_unready = was_up && !was_ready && readiness.fails <= self.around.now;
         self.status.started = Some(is_up);
         self.status.ready = matches!(self.role, ContainerRole::Main | ContainerRole::Sidecar)
@@ -329,7 +335,7 @@ impl<'a> SimulatedContainer<'a> {
         waiting.and_then(|it| it.reason.as_deref()).unwrap_or_default()
     }
 
-    /// Lets it wait; returns whether that is a change.
+    /// Puts the container into a waiting state. Returns whether the state changed.
     fn wait(&mut self, reason: &str, message: String) -> bool {
         self.status.state.replace(waiting(reason, Some(message))) != self.status.state
     }

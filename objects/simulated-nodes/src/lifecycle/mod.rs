@@ -1,7 +1,8 @@
-//! What comes next in a pod's life: which containers may run, its phase, and its end.
+//! Computes the next step in a simulated pod's lifecycle: which containers run, the pod's phase,
+//! and its termination.
 //!
-//! Invariants: a pure function of the pod and its circumstances; called again at the time it names,
-//! it goes on; called too early, it changes nothing.
+//! Invariants: the step is a pure function of the pod and its environment. Called again at the
+//! wake-up time that it sets, the function advances the pod; called earlier, it changes nothing.
 
 mod container;
 pub(crate) mod probes;
@@ -24,25 +25,25 @@ use crate::program::{self, after};
 
 const OVERDUE: &str = "Pod was active on the node longer than the specified deadline";
 
-/// What a pod's life depends on besides the pod.
+/// The inputs to a pod's lifecycle other than the pod itself.
 #[derive(Debug, Default)]
 pub(super) struct PodSurroundings {
-    /// In whole seconds, as a status has it.
+    /// The current time, truncated to whole seconds like the times in a status.
     pub(super) now: Timestamp,
     pub(super) host_ip: String,
     pub(super) pod_ip: String,
-    /// Since when the annotation about failing probes is as it is.
+    /// The time of the last change to the pod's failing-probes annotation.
     pub(super) probes_annotated: Timestamp,
-    /// Why the pod does not get the resources that its spec asks for now.
+    /// The reason why the pod's requested resize cannot be granted yet, if any.
     pub(super) resize_refusal: Option<ResizeRefusal>,
 }
 
-/// What is to be done with a pod.
+/// The API write to perform for a pod.
 #[derive(Debug)]
 pub(super) enum PodAction {
     Nothing,
     Report(PodStatus),
-    /// It was deleted, and nothing of it runs any more.
+    /// Remove the pod: it is being deleted, and none of its containers is running.
     Remove,
 }
 
@@ -55,17 +56,17 @@ pub(super) struct KubeletEvent {
     pub(super) message: String,
 }
 
-/// What goes with an action.
+/// The side effects of a `PodAction`.
 #[derive(Debug, Default)]
 pub(super) struct Effects {
-    /// To be recorded once the action has succeeded.
+    /// The events to record once the action has succeeded.
     pub(super) events: RefCell<Vec<KubeletEvent>>,
-    /// When to look at the pod again.
+    /// The time at which to reconcile the pod again.
     pub(super) alarm: Cell<Option<Timestamp>>,
 }
 
 impl Effects {
-    /// Returns whether a time has come, and sets the alarm for it if not.
+    /// Returns whether `time` has been reached. If not, schedules a wake-up for that time.
     pub(super) fn has_come(&self, time: Timestamp, now: Timestamp) -> bool {
         if now < time && time < self.alarm.get().unwrap_or(Timestamp::MAX) {
             self.alarm.set(Some(time));
@@ -84,7 +85,7 @@ impl Effects {
     }
 }
 
-/// What comes next.
+/// Returns the next action for the pod.
 pub(super) fn next(pod: &Pod, around: &PodSurroundings, effects: &Effects) -> PodAction {
     let is_deleted = pod.metadata.deletion_timestamp.is_some();
     let Some(spec) = pod.spec.as_ref().filter(|_| !is_finished(pod)) else {
@@ -133,9 +134,9 @@ pub(super) fn next(pod: &Pod, around: &PodSurroundings, effects: &Effects) -> Po
     }
 }
 
-/// Lets the containers run in their order, and returns the pod's phase.
+/// Advances the containers in order, and returns the pod's phase.
 fn advance(containers: &mut [SimulatedContainer<'_>]) -> &'static str {
-    // A sidecar that fails later does not hold up what has started behind it.
+    // A sidecar that fails later does not block the containers that have already started after it.
     let reached = containers.iter().rposition(|it| it.role != Ephemeral && it.has_run());
     let mut is_blocked = false;
     for (position, container) in containers.iter_mut().enumerate() {
@@ -154,7 +155,8 @@ fn advance(containers: &mut [SimulatedContainer<'_>]) -> &'static str {
     phase
 }
 
-/// When the hooks of a deleted pod are done, or its grace period is over. None if it has no hooks.
+/// Returns the time at which the `preStop` hooks of a deleted pod finish or its grace period ends.
+/// Returns `None` if the pod has no hooks.
 fn stopped_at(pod: &Pod, containers: &[SimulatedContainer<'_>]) -> Option<Timestamp> {
     let latest = pod.metadata.deletion_timestamp.as_ref()?.0;
     let grace = pod.metadata.deletion_grace_period_seconds?;

@@ -1,6 +1,7 @@
-//! When the probes of a running container pass, and when they have failed often enough.
+//! Computes when the probes of a running container pass, and when they reach their failure
+//! threshold.
 //!
-//! Invariant: a probe passes unless its command fails or is too slow, it looks at a file that the
+//! Invariant: a probe passes unless its command fails or times out, it checks a file that the
 //! container has removed, or the pod's annotation names it. No probe opens a connection.
 
 use jiff::Timestamp;
@@ -10,31 +11,32 @@ use values::shell::{ScriptEnd, ScriptRun};
 
 use crate::program::{self, after, whole_seconds};
 
-/// Names the probes of a pod that fail: `readiness`, `liveness`, `startup`.
+/// The pod annotation that lists the probes that should fail: `readiness`, `liveness`, `startup`.
 pub(crate) const FAILING: &str = "engram.dev/failing-probes";
 
-/// One run of a container, as its probes see it.
+/// Simulates the probes for one run of a container.
 pub(crate) struct Prober<'a> {
     pub(crate) pod: &'a Pod,
     pub(crate) container: &'a Container,
     pub(crate) run: &'a ScriptRun,
     pub(crate) started: Timestamp,
-    /// Since when the pod's annotation is as it is.
+    /// The time of the last change to the pod's failing-probes annotation.
     pub(crate) annotated: Timestamp,
 }
 
-/// The future of one probe. What never happens is at the end of time.
+/// The times at which a probe passes, fails and reaches its failure threshold. `Timestamp::MAX`
+/// means never.
 pub(crate) struct ProbeTimes {
     pub(crate) passes: Timestamp,
-    /// The first failure.
+    /// The time of the first failure.
     pub(crate) fails: Timestamp,
     pub(crate) gives_up: Timestamp,
-    /// Why it fails, if it does.
+    /// The probe's output when it fails.
     pub(crate) output: String,
 }
 
 impl Prober<'_> {
-    /// The times of a probe that does not begin before `earliest`.
+    /// Computes the times of a probe that does not begin before `earliest`.
     pub(crate) fn times(
         &self,
         name: &str,
@@ -64,7 +66,7 @@ impl Prober<'_> {
         }
     }
 
-    /// From when on the probe fails, and what it prints then.
+    /// Returns the time from which the probe fails, and its output.
     fn failure(&self, name: &str, probe: &Probe) -> Option<(Timestamp, String)> {
         if self.pod.annotations().get(FAILING).is_some_and(|names| names.contains(name)) {
             return Some((self.annotated, format!("the annotation {FAILING} names it")));

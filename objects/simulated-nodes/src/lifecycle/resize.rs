@@ -1,4 +1,5 @@
-//! New resources for a running pod: granted at once if the node has room, else deferred.
+//! In-place resize of a running pod. A resize is granted immediately if the node has enough free
+//! capacity, and deferred otherwise.
 
 use controller_runtime::objects::pods::{container_statuses, is_active};
 use controller_runtime::recorder::Severity;
@@ -13,17 +14,17 @@ use crate::capacity::NodeRoom;
 use crate::program::after;
 
 const PENDING: &str = "PodResizePending";
-/// After so many seconds a deferred resize is tried again.
+/// The delay before a deferred resize is retried.
 const RETRY_SECONDS: i64 = 5;
 
-/// Why a resize has to wait.
+/// The reason why a resize is deferred.
 #[derive(Debug)]
 pub(crate) struct ResizeRefusal {
     resource: &'static str,
     message: String,
 }
 
-/// Whether the spec asks for other resources than the pod has.
+/// Returns whether the spec requests different resources than the pod currently has.
 pub(crate) fn is_wanted(pod: &Pod) -> bool {
     let (Some(spec), Some(status)) = (&pod.spec, &pod.status) else { return false };
     let differs = |granted: &Option<ResourceRequirements>, asked: &Option<_>| {
@@ -39,7 +40,8 @@ pub(crate) fn is_wanted(pod: &Pod) -> bool {
     is_active(pod) && (of_container || differs(&status.resources, &spec.resources))
 }
 
-/// Why the node, with these pods on it, cannot give the pod what it asks for.
+/// Returns the reason why the node, with these pods on it, cannot grant the pod's resize, or `None`
+/// if it can.
 pub(crate) fn refusal(pod: &Pod, node: &Node, pods: &[Pod]) -> Option<ResizeRefusal> {
     let others = pods.iter().filter(|it| it.metadata.uid != pod.metadata.uid);
     let rooms = [
@@ -59,7 +61,8 @@ pub(crate) fn refusal(pod: &Pod, node: &Node, pods: &[Pod]) -> Option<ResizeRefu
     })
 }
 
-/// Whether a resource changes for which the container's policy asks for a restart.
+/// Returns whether the resize changes a resource for which the container's resize policy requires a
+/// restart.
 pub(crate) fn needs_restart(container: &Container, status: &ContainerStatus) -> bool {
     let (Some(asked), Some(granted)) = (&container.resources, &status.resources) else {
         return false;
@@ -73,7 +76,8 @@ pub(crate) fn needs_restart(container: &Container, status: &ContainerStatus) -> 
     })
 }
 
-/// Adds what the pod as a whole says about its resources, and the events of a resize.
+/// Adds the pod-level resources and the resize condition to the status, and records the resize
+/// events.
 pub(crate) fn report(
     pod: &Pod,
     around: &PodSurroundings,

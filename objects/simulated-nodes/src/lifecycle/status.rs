@@ -1,6 +1,7 @@
-//! A pod's status and conditions, from those of its containers.
+//! Builds a pod's status and conditions from the statuses of its containers.
 //!
-//! Invariants: what others wrote into the status stays; a condition's time is when it last changed.
+//! Invariants: status fields that other clients wrote are preserved. A condition's transition time
+//! is the time of its last change.
 
 use std::collections::HashMap;
 
@@ -15,7 +16,7 @@ use super::container::SimulatedContainer;
 /// The reason and the message of a condition.
 pub(super) type Explanation = (&'static str, String);
 
-/// The whole status.
+/// Builds the complete status of a pod.
 pub(super) fn of(
     pod: &Pod,
     around: &PodSurroundings,
@@ -70,7 +71,8 @@ pub(super) fn of(
     status
 }
 
-/// Sets a condition; a new one goes in front of the others. Returns whether that is a change.
+/// Sets a condition, inserting a new condition at the front. Returns whether the conditions
+/// changed.
 pub(super) fn set_condition(
     status: &mut PodStatus,
     name: &str,

@@ -1,4 +1,4 @@
-//! The lives of pods, second by second.
+//! Tests the lifecycle of simulated pods, second by second.
 
 use controller_runtime::objects::pods::is_ready;
 use jiff::Timestamp;
@@ -8,7 +8,7 @@ use serde_json::{Value, json};
 use super::{Effects, PodAction, PodSurroundings};
 use crate::lifecycle;
 
-/// A pod on a server that takes every status.
+/// A pod on a fake server that accepts every status.
 struct TestPod {
     json: Value,
     second: i64,
@@ -34,7 +34,8 @@ impl TestPod {
         }
     }
 
-    /// Lives on from alarm to alarm; returns each change as `second phase[+ready] state/restarts…`.
+    /// Advances the pod from one wake-up to the next until the second `end`. Returns each change as
+    /// `second phase[+ready] state/restarts…`.
     fn until(&mut self, end: i64) -> Vec<String> {
         let mut lines = Vec::new();
         let probes_annotated = Timestamp::from_second(self.second).unwrap();

@@ -1,4 +1,4 @@
-//! The minutes of the calendar that the five fields of a cron line allow.
+//! Finds the minutes that match the five fields of a cron schedule.
 
 use jiff::Timestamp;
 use jiff::civil::{Date, DateTime};
@@ -17,10 +17,10 @@ const FIELDS: [FieldRange; 5] = [
     FieldRange { min: 1, max: 12, names: &MONTHS },
     FieldRange { min: 0, max: 6, names: &WEEKDAYS },
 ];
-/// Compat: how many years behind the present one are looked through.
+/// Compat: the number of years after the current year that are searched for a match.
 const YEARS_MAX: i16 = 5;
 
-/// What each field allows.
+/// The allowed values of each of the five cron fields.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct Calendar {
     minutes: FieldSet,
@@ -31,7 +31,8 @@ pub(super) struct Calendar {
 }
 
 impl Calendar {
-    /// Reads five fields. *Errors*: what is wrong with the first bad one, or their number.
+    /// Parses five cron fields. *Errors*: a wrong number of fields, or the error of the first
+    /// invalid field.
     pub(super) fn parse(line: &str) -> Result<Self, ScheduleError> {
         let fields: Vec<&str> = line.split_whitespace().collect();
         let [minutes, hours, days, months, weekdays] = fields[..] else {
@@ -46,12 +47,12 @@ impl Calendar {
         })
     }
 
-    /// The first allowed minute after `after`, as the clocks of the zone show it.
+    /// Returns the first matching minute after `after`, in the zone's local time.
     pub(super) fn next(&self, after: Timestamp, zone: &TimeZone) -> Option<Timestamp> {
         let mut from = Timestamp::from_second(after.as_second() + 1).ok()?;
         let year_max = zone.to_offset(from).to_datetime(from).year() + YEARS_MAX;
-        // Between two changes of the clocks local time runs evenly: each such span is looked
-        // through by itself, so that a repeated hour is there twice and a skipped one never.
+        // The UTC offset is constant between two zone transitions. Each such span is searched
+        // separately, so a repeated hour matches twice and a skipped hour never.
         loop {
             let offset = zone.to_offset(from);
             let change = zone.following(from).next().map(|change| change.timestamp());
@@ -66,7 +67,7 @@ impl Calendar {
         }
     }
 
-    /// The first allowed minute that does not begin before `from`.
+    /// Returns the first matching minute that starts at or after `from`.
     fn next_local(&self, from: DateTime, year_max: i16) -> Option<DateTime> {
         let has_begun = from.second() > 0;
         let (mut date, mut hour) = (from.date(), from.hour());
@@ -82,7 +83,7 @@ impl Calendar {
         None
     }
 
-    /// The first allowed hour and minute, from these on; the minute may be 60.
+    /// Returns the first matching hour and minute at or after the given ones. `minute` may be 60.
     fn next_in_day(&self, hour: i8, minute: i8) -> Option<(i8, i8)> {
         let in_this_hour = self.minutes.from(minute).filter(|_| self.hours.has(hour));
         if let Some(minute) = in_this_hour {

@@ -1,8 +1,8 @@
-//! One field of a cron line: a list of numbers, ranges and steps, as a set of numbers.
+//! Parses one cron field (a list of numbers, ranges and steps) into a set of numbers.
 
 use super::ScheduleError;
 
-/// What the numbers of a field may be, and names for them, the first being `min`.
+/// The valid range of a cron field, and optional names for its values, starting at `min`.
 pub(super) struct FieldRange {
     pub(super) min: u64,
     pub(super) max: u64,
@@ -22,7 +22,7 @@ impl FieldSet {
         self.from(number) == Some(number)
     }
 
-    /// The least allowed number that is not below this one.
+    /// Returns the smallest allowed number that is at least `number`.
     pub(super) fn from(self, number: i8) -> Option<i8> {
         let left = self.bits.checked_shr(u32::try_from(number).ok()?)?;
         let skipped = i8::try_from(left.trailing_zeros()).ok()?;
@@ -31,10 +31,10 @@ impl FieldSet {
 }
 
 impl FieldRange {
-    /// Reads a field. *Errors*: what is wrong with it.
+    /// Parses a cron field. *Errors*: the message for the first invalid item.
     pub(super) fn parse(&self, text: &str) -> Result<FieldSet, ScheduleError> {
         let mut set = FieldSet::default();
-        // Compat: commas with nothing between them are let through.
+        // Compat: empty items between commas are ignored.
         for part in text.split(',').filter(|part| !part.is_empty()) {
             let one = self.part(part)?;
             set.bits |= one.bits;
@@ -43,7 +43,7 @@ impl FieldRange {
         Ok(set)
     }
 
-    /// `*`, a number, a range, each with a step: `1-30/5`.
+    /// Parses one list item: `*`, a number or a range, with an optional step, such as `1-30/5`.
     fn part(&self, expression: &str) -> Result<FieldSet, ScheduleError> {
         let parts: Vec<&str> = expression.split('/').collect();
         let ends: Vec<&str> = parts[0].split('-').collect();
@@ -62,7 +62,7 @@ impl FieldRange {
             1 => 1,
             2 => {
                 let step = integer(parts[1])?;
-                // A number with a step goes on to the end.
+                // A single number with a step extends to the field's maximum.
                 if ends.len() == 1 {
                     end = self.max;
                 }

@@ -1,4 +1,4 @@
-//! When cron lines are met, and what is said of those that cannot be read.
+//! Tests when cron schedules fire, and the error messages for invalid schedules.
 
 use super::*;
 
@@ -51,7 +51,7 @@ fn two_restricted_day_fields_are_met_by_either() {
 
 #[test]
 fn the_hour_that_clocks_go_back_over_is_gone_through_twice() {
-    // At 06:00 UTC it is one o'clock again in New York.
+    // At 06:00 UTC, clocks in New York go back to 01:00.
     let next = |line, after| next_in("America/New_York", line, after);
     assert_eq!(next("*/15 * * * *", "2026-11-01T05:45:00Z"), "2026-11-01T06:00:00Z");
     assert_eq!(next("30 1 * * *", "2026-11-01T05:00:00Z"), "2026-11-01T05:30:00Z");
@@ -61,7 +61,7 @@ fn the_hour_that_clocks_go_back_over_is_gone_through_twice() {
 
 #[test]
 fn times_that_clocks_leave_out_do_not_come() {
-    // At 07:00 UTC clocks in New York go from two to three.
+    // At 07:00 UTC, clocks in New York jump from 02:00 to 03:00.
     let next = |line, after| next_in("America/New_York", line, after);
     assert_eq!(next("30 2 * * *", "2026-03-08T05:00:00Z"), "2026-03-09T06:30:00Z");
     assert_eq!(next("0 * * * *", "2026-03-08T06:00:00Z"), "2026-03-08T07:00:00Z");

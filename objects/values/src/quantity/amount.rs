@@ -5,32 +5,32 @@ use serde_json::Value;
 use super::grammar::{QuantityForm, QuantityParts};
 use super::{Quantity, QuantityError};
 
-/// One, in billionths.
+/// The number 1, in billionths.
 const ONE: i128 = 1_000_000_000;
-/// The decimal places of a billionth.
+/// The number of decimal places in a billionth.
 const PLACES: i64 = 9;
-/// The most ones that Kubernetes counts in a machine number.
+/// The largest whole amount that Kubernetes represents as a 64-bit integer.
 const ONES_MAX: i128 = i64::MAX as i128;
 /// Numbers with at most this many digits take the fast path.
 const SHORT_DIGITS_MAX: usize = 18;
 
-/// The value of a quantity.
+/// The numeric value of a quantity.
 ///
-/// *Units*: billionths, the smallest part that Kubernetes keeps; smaller ones are rounded away from
-/// zero. Invariant: it is the value of the [`Quantity`] of the same text, or the largest number of
-/// 128 bits where that is larger.
+/// *Units*: billionths, the smallest precision that Kubernetes keeps; smaller fractions are rounded
+/// away from zero. Invariant: the value equals that of the [`Quantity`] with the same text,
+/// saturating at the 128-bit maximum.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Amount(i128);
 
 impl Amount {
-    /// Nothing.
+    /// The amount 0.
     pub const ZERO: Self = Self(0);
-    /// One.
+    /// The amount 1.
     pub const ONE: Self = Self(ONE);
 
-    /// Reads the text of a quantity.
+    /// Parses the text of a quantity.
     ///
-    /// *Errors*: as [`Quantity::parse`].
+    /// *Errors*: the same as for [`Quantity::parse`].
     pub fn parse(text: &str) -> Result<Self, QuantityError> {
         let parts = QuantityParts::read(text.trim())?;
         match magnitude(&parts) {
@@ -39,7 +39,7 @@ impl Amount {
         }
     }
 
-    /// Reads a JSON text or number; `None` if it is not a quantity.
+    /// Parses a JSON string or number. Returns `None` if the value is not a quantity.
     pub fn of_json(value: &Value) -> Option<Self> {
         match value {
             Value::String(text) => Self::parse(text).ok(),
@@ -48,7 +48,7 @@ impl Amount {
         }
     }
 
-    /// The value of a quantity.
+    /// Returns the numeric value of a quantity.
     pub(super) fn of(quantity: &Quantity) -> Self {
         let digits = std::str::from_utf8(&quantity.digits).unwrap_or_default();
         if digits.is_empty() {
@@ -69,25 +69,25 @@ impl Amount {
         self.0
     }
 
-    /// Whether it is less than zero.
+    /// Returns whether the amount is less than zero.
     pub fn is_negative(self) -> bool {
         self.0 < 0
     }
 
-    /// Whether it is a whole number.
+    /// Returns whether the amount is a whole number.
     pub fn is_whole(self) -> bool {
         self.0 % ONE == 0
     }
 
-    /// Whether its thousandths can be counted in 64 bits.
+    /// Returns whether the amount, expressed in thousandths, fits in an `i64`.
     pub fn has_thousandths(self) -> bool {
         i64::try_from(self.0 / (ONE / 1000)).is_ok()
     }
 
-    /// Its thousandths, rounded away from zero, for sums.
+    /// Returns the amount in thousandths, rounded away from zero, for summing.
     ///
-    /// *Shape*: amounts beyond 64 bits of ones count as the largest of those, as in Kubernetes, so
-    /// that a sum of them does not overflow.
+    /// *Shape*: as in Kubernetes, amounts beyond the `i64` range are clamped to that range, so sums
+    /// do not overflow.
     pub fn thousandths(self) -> i128 {
         const PART: i128 = ONE / 1000;
         let rounded = self.0 / PART + i128::from(self.0 % PART != 0) * self.0.signum();
@@ -95,7 +95,8 @@ impl Amount {
     }
 }
 
-/// The magnitude in billionths; `None` if it or a step on the way needs more than 128 bits.
+/// Returns the absolute value in billionths, or `None` if the result or an intermediate value needs
+/// more than 128 bits.
 fn magnitude(parts: &QuantityParts<'_>) -> Option<i128> {
     let places = parts.fraction.len();
     if parts.whole.len() + places > SHORT_DIGITS_MAX {

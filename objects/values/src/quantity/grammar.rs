@@ -1,32 +1,32 @@
-//! The form of a quantity's text: a number and a suffix that scales it.
+//! The syntax of a quantity: a number and a suffix that scales it.
 
 use super::QuantityError;
 
-/// How a quantity is written, and so how it is printed again.
+/// The notation of a quantity, which also determines how the quantity is printed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum QuantityForm {
-    /// With a suffix by thousands, such as `m` or `M`, or with none.
+    /// A decimal SI suffix such as `m` or `M`, or no suffix.
     DecimalSi,
-    /// With a power of ten, such as `e3`.
+    /// A decimal exponent, such as `e3`.
     DecimalExponent,
-    /// With a suffix by 1024, such as `Mi`.
+    /// A binary suffix (a power of 1024), such as `Mi`.
     BinarySi,
 }
 
-/// The parts of a text.
+/// The syntactic parts of a quantity string.
 pub(super) struct QuantityParts<'text> {
     pub(super) negative: bool,
     /// The digits before the point, without leading zeros; `0` for none.
     pub(super) whole: &'text str,
-    /// The digits behind it.
+    /// The digits after the decimal point.
     pub(super) fraction: &'text str,
     pub(super) form: QuantityForm,
-    /// Of ten, or of two for [`QuantityForm::BinarySi`].
+    /// The suffix's exponent: a power of ten, or a power of two for [`QuantityForm::BinarySi`].
     pub(super) exponent: i32,
 }
 
 impl<'text> QuantityParts<'text> {
-    /// Reads a text without spaces around it.
+    /// Splits an already trimmed quantity string into its parts.
     pub(super) fn read(text: &'text str) -> Result<Self, QuantityError> {
         if text.is_empty() {
             return Err(QuantityError::Format);
@@ -71,7 +71,7 @@ fn scale(suffix: &str) -> Option<(QuantityForm, i32)> {
         "Ei" => binary(60),
         _ => {
             let exponent: i64 = suffix.strip_prefix(['e', 'E'])?.parse().ok()?;
-            // Compat: Kubernetes cuts the exponent to 32 bits.
+            // Compat: Kubernetes truncates the exponent to 32 bits.
             #[expect(clippy::cast_possible_truncation, reason = "as Kubernetes cuts it")]
             let exponent = exponent as i32;
             Some((QuantityForm::DecimalExponent, exponent))

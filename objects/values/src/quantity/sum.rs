@@ -1,13 +1,13 @@
-//! Quantities that are counted, added and subtracted.
+//! Adds and subtracts quantities, and converts counts to quantities.
 //!
-//! Compat: a sum is printed in the form of its first part that is not zero.
+//! Compat: a sum is printed in the notation of its first non-zero operand.
 
 use std::ops::{AddAssign, SubAssign};
 
 use super::{Amount, NANO, Quantity, QuantityForm};
 
 impl Quantity {
-    /// Its value.
+    /// Returns the numeric value of the quantity.
     pub fn amount(&self) -> Amount {
         Amount::of(self)
     }
@@ -25,7 +25,7 @@ impl Quantity {
     }
 }
 
-/// A number of things.
+/// Converts an object count to a quantity.
 impl From<u32> for Quantity {
     fn from(count: u32) -> Self {
         let digits = count.to_string().into_bytes();
@@ -58,7 +58,8 @@ mod tests {
 
     #[test]
     fn a_sum_is_printed_in_the_form_of_its_first_part() {
-        // What `resource.Quantity` of Kubernetes 1.37 prints after `Add` and `Sub`.
+        // The expected strings are the output of Kubernetes 1.37's `resource.Quantity` after `Add`
+        // and `Sub`.
         let table = [
             ("500m", "500m", "1", "0"),
             ("0", "1Gi", "1Gi", "-1Gi"),

@@ -1,8 +1,8 @@
-//! What Kubernetes prints and refuses, and that numbers agree with it.
+//! Tests that quantities are parsed, rejected, printed and compared as in Kubernetes.
 
 use super::*;
 
-/// What kube-apiserver 1.37.0 answered for each.
+/// Quantity strings, each with the form that kube-apiserver 1.37.0 returned for it.
 const PRINTED: &[(&str, &str)] = &[
     ("1000m", "1"),
     ("0.5", "500m"),

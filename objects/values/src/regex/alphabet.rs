@@ -15,7 +15,7 @@ use regex_syntax::hir::{Class, ClassUnicode, ClassUnicodeRange, Hir, HirKind};
 
 const FIRST_SYMBOL: char = '\u{80}';
 
-/// The symbols of one pattern.
+/// The mapping from non-ASCII characters to the symbols that one pattern distinguishes.
 #[derive(Debug)]
 pub(super) struct Alphabet {
     /// The first code point of each run of characters that share a symbol, and that symbol.
@@ -75,7 +75,7 @@ impl Alphabet {
             }
             HirKind::Concat(trees) => Hir::concat(all(trees)),
             HirKind::Alternation(trees) => Hir::alternation(all(trees)),
-            // Captures are empty.
+            // Capture groups need no rewriting, because the translated pattern has only empty ones.
             HirKind::Empty
             | HirKind::Capture(_)
             | HirKind::Look(_)

@@ -19,11 +19,12 @@ use regex_syntax::hir::{Class, Hir, HirKind};
 
 use self::alphabet::Alphabet;
 
-/// The most bytes of a pattern.
+/// The maximum length of a pattern, in bytes.
 const PATTERN_BYTES_MAX: usize = 100_000;
-/// The most literal bytes and class ranges of a pattern whose repetitions are written out.
+/// The maximum number of literal bytes and class ranges in a pattern after its repetitions are
+/// expanded.
 const EXPANDED_SIZE_MAX: usize = 250_000;
-/// The most bytes that one thread caches to match one pattern faster, for each direction.
+/// The maximum size in bytes of the matching cache, per thread, pattern and search direction.
 const CACHE_BYTES_MAX: usize = 256 << 10;
 
 /// The reason why a pattern is invalid, with Go's message.

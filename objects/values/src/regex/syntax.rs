@@ -1,7 +1,7 @@
 //! Translates a pattern from Go's syntax into that of the crate `regex-syntax`.
 //!
-//! The two differ in details, such as the meaning of `\d`, and of `{` and `[` where they begin
-//! nothing. An invalid pattern is rejected with Go's message.
+//! The two differ in details, such as the meaning of `\d`, and of a `{` or `[` that does not start
+//! a repetition or a class. An invalid pattern is rejected with Go's message.
 
 use std::iter::Peekable;
 use std::str::CharIndices;
@@ -10,17 +10,17 @@ use regex_syntax::hir::{Class, ClassUnicodeRange, HirKind};
 
 use super::RegexError;
 
-/// The most copies that a repetition makes, together with the repetitions inside it, as in Go.
+/// The maximum repeat count, multiplied across nested repetitions, as in Go.
 const REPEATED_MAX: u32 = 1000;
-/// The most groups around one part. The compiler recurses for each of them.
+/// The maximum nesting depth of groups. The compiler recurses for each level.
 const DEPTH_MAX: usize = 64;
-/// The most ranges of all Unicode classes in a pattern. `\pL` has about 700.
+/// The maximum total number of ranges in the Unicode classes of a pattern. `\pL` has about 700.
 const UNICODE_RANGES_MAX: usize = 250_000;
-/// The most characters in the ranges and Unicode classes of a pattern that ignores case. The parser
-/// looks at each of them.
+/// The maximum number of characters in the ranges and Unicode classes of a case-insensitive
+/// pattern. The parser case-folds each character.
 const FOLDED_MAX: usize = 20_000_000;
 
-/// A class without any character.
+/// A character class that matches nothing.
 const EMPTY_CLASS: &str = "[a&&b]";
 /// The letters that stand for a set of characters after a backslash.
 const SETS: [char; 8] = ['d', 'D', 's', 'S', 'w', 'W', 'p', 'P'];
@@ -33,14 +33,15 @@ pub(super) fn translate(pattern: &str) -> PatternResult<String> {
     PatternReader::new(pattern).read()
 }
 
-/// The part of the pattern that was read last.
+/// The kind of the previous pattern element, which determines whether a repetition operator may
+/// follow.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Before {
-    /// It cannot be repeated.
+    /// There is no element that can be repeated.
     Nothing,
-    /// It can be repeated, and its own repetitions make so many copies.
+    /// An element that can be repeated. `copies` is the repeat count of the repetitions inside it.
     Atom { copies: u32 },
-    /// It is repeated already, by the operator at this offset.
+    /// An element that is already repeated by the operator at this offset.
     Repeated(usize),
 }
 
@@ -49,10 +50,10 @@ struct PatternReader<'a> {
     rest: Peekable<CharIndices<'a>>,
     written: String,
     before: Before,
-    /// For each open group, the most copies that a repetition in it makes.
+    /// The largest repeat count inside each open group.
     open_groups: Vec<u32>,
     unicode_ranges: usize,
-    /// The characters that count for `FOLDED_MAX`, from the first flag `i` on.
+    /// The number of characters counted towards `FOLDED_MAX`, or `None` before the first `i` flag.
     folded: Option<usize>,
     /// The offset of the last `:]`. No named class begins after it.
     last_name_end: usize,
@@ -121,7 +122,8 @@ impl<'a> PatternReader<'a> {
         }
     }
 
-    /// Writes a repetition that makes so many copies, or none at all.
+    /// Writes a repetition operator. `copies` is its repeat count, or `None` if it repeats zero
+    /// times.
     fn repeat(&mut self, at: usize, operator: &str, copies: Option<u32>) -> PatternResult {
         self.written.push_str(operator);
         if self.rest.next_if(|(_, c)| *c == '?').is_some() {
@@ -176,7 +178,8 @@ impl<'a> PatternReader<'a> {
         Ok(Some((operator, (most != Some(0)).then(|| most.unwrap_or(least).max(1)))))
     }
 
-    /// Reads `(`, `(?:`, `(?i)`, `(?P<name>` and their like. None of them captures.
+    /// Translates the start of a group, such as `(`, `(?:`, `(?i)` or `(?P<name>`. No translated
+    /// group captures.
     fn group(&mut self, at: usize) -> PatternResult {
         self.before = Before::Nothing;
         let Some(rest) = self.text[at..].strip_prefix("(?") else { return self.open_group("") };
@@ -430,7 +433,8 @@ impl<'a> PatternReader<'a> {
         let range = format!("\\x{{{:x}}}-\\x{{{:x}}}", u32::from(start), u32::from(end));
         match self.folded {
             _ if start > end => self.written.push_str(EMPTY_CLASS),
-            // The parser folds a class of its own alone, and not together with a `\W` beside it.
+            // Wrap the range in its own class, so that the parser case-folds it separately from an
+            // adjacent `\W`.
             Some(_) => self.written.extend(["[", &range, "]"]),
             None => self.written.push_str(&range),
         }
@@ -445,7 +449,7 @@ impl<'a> PatternReader<'a> {
     }
 }
 
-/// Returns flags such as `is-m` with each letter at most once, or none if they are invalid.
+/// Returns flags such as `is-m` with each letter at most once, or `None` if they are invalid.
 fn distinct_flags(flags: &str) -> Option<String> {
     let (set, cleared) = flags.split_once('-').unwrap_or((flags, ""));
     if flags.ends_with('-') || cleared.contains('-') {

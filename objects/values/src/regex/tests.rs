@@ -1,4 +1,4 @@
-//! Patterns match, and are rejected, as in Go.
+//! Tests that patterns match and are rejected as in Go.
 
 use proptest::prelude::*;
 

@@ -17,30 +17,30 @@ use crate::quote::quoted;
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct LabelSelector {
     requirements: Vec<Requirement>,
-    /// Set for a selector that is absent where absence means that nothing is selected.
+    /// Whether the selector matches no objects, which is the meaning of a null selector.
     nothing: bool,
 }
 
-/// How a requirement compares.
+/// The comparison operator of a selector requirement.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Operator {
-    /// The label is there with one of the values.
+    /// The label exists and has one of the values.
     In,
     /// The label is absent or has none of the values.
     NotIn,
-    /// `=`: as `In` with one value.
+    /// The `=` operator: like `In` with a single value.
     Equals,
-    /// `==`: as `Equals`.
+    /// The `==` operator, a synonym of `=`.
     DoubleEquals,
-    /// `!=`: as `NotIn` with one value.
+    /// The `!=` operator: like `NotIn` with a single value.
     NotEquals,
-    /// The label is there.
+    /// The label exists.
     Exists,
     /// The label is absent.
     DoesNotExist,
-    /// `>`: the label is a greater integer than the value.
+    /// The `>` operator: the label is an integer greater than the value.
     GreaterThan,
-    /// `<`: the label is a smaller integer than the value.
+    /// The `<` operator: the label is an integer less than the value.
     LessThan,
 }
 
@@ -53,7 +53,7 @@ pub struct Requirement {
 }
 
 impl LabelSelector {
-    /// Reads the text form: `a=b,c in (d,e),!f`. The empty text selects everything.
+    /// Parses a selector string such as `a=b,c in (d,e),!f`. An empty string selects everything.
     pub fn parse(text: &str) -> Result<Self, SelectorError> {
         let mut parser = Parser::new(text);
         let mut requirements = parser.selector()?;
@@ -61,9 +61,9 @@ impl LabelSelector {
         Ok(Self { requirements, nothing: false })
     }
 
-    /// Reads the object form, `{matchLabels, matchExpressions}`.
+    /// Parses the object form of a selector, `{matchLabels, matchExpressions}`.
     ///
-    /// `null` selects nothing, the empty object everything, as `meta/v1` says of label selectors.
+    /// As `meta/v1` specifies, `null` selects nothing and an empty object selects everything.
     pub fn from_object(object: &Value) -> Result<Self, SelectorError> {
         if object.is_null() {
             return Ok(Self::nothing());
@@ -80,7 +80,8 @@ impl LabelSelector {
         Ok(Self { requirements, nothing: false })
     }
 
-    /// Equality with every given pair, as a plain selector map (of a Service) means it.
+    /// Builds a selector that requires every given label pair, like the plain selector map of a
+    /// Service.
     pub fn from_pairs<K: Into<String>, V: Into<String>>(
         pairs: impl IntoIterator<Item = (K, V)>,
     ) -> Self {
@@ -94,28 +95,28 @@ impl LabelSelector {
         Self { requirements, nothing: false }
     }
 
-    /// The selector that no object satisfies.
+    /// Returns a selector that matches no object.
     pub fn nothing() -> Self {
         Self { requirements: Vec::new(), nothing: true }
     }
 
-    /// Whether it restricts nothing.
+    /// Returns whether the selector matches every object.
     pub fn is_everything(&self) -> bool {
         self.requirements.is_empty() && !self.nothing
     }
 
-    /// Its requirements, sorted by key.
+    /// Returns the selector's requirements, sorted by key.
     pub fn requirements(&self) -> &[Requirement] {
         &self.requirements
     }
 
-    /// Whether an object with these labels is selected.
+    /// Returns whether the selector matches an object with these labels.
     pub fn matches<L: Lookup + ?Sized>(&self, labels: &L) -> bool {
         !self.nothing && self.requirements.iter().all(|requirement| requirement.matches(labels))
     }
 }
 
-/// The canonical text, as `parse` reads it.
+/// Formats the selector in the canonical form that `parse` accepts.
 impl fmt::Display for LabelSelector {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         for (i, requirement) in self.requirements.iter().enumerate() {
@@ -129,7 +130,7 @@ impl fmt::Display for LabelSelector {
 }
 
 impl Requirement {
-    /// A checked requirement; `values` are sorted and made distinct by the caller.
+    /// Validates and creates a requirement. The caller must sort and deduplicate `values`.
     pub(super) fn new(
         key: &str,
         operator: Operator,
@@ -162,17 +163,17 @@ impl Requirement {
         Self::new(key, operator, values.into_iter().collect())
     }
 
-    /// The label it is about.
+    /// Returns the label key that the requirement applies to.
     pub fn key(&self) -> &str {
         &self.key
     }
 
-    /// How it compares.
+    /// Returns the requirement's operator.
     pub fn operator(&self) -> Operator {
         self.operator
     }
 
-    /// What it compares with, sorted.
+    /// Returns the sorted values that the label is compared with.
     pub fn values(&self) -> &[String] {
         &self.values
     }
@@ -200,7 +201,7 @@ impl fmt::Display for Requirement {
 }
 
 impl Operator {
-    /// The operator of a requirement in a label selector, by its name there.
+    /// Parses an operator name in a label selector's `matchExpressions`.
     pub fn of_labels(name: &str) -> Option<Self> {
         Some(match name {
             "In" => Self::In,
@@ -211,7 +212,7 @@ impl Operator {
         })
     }
 
-    /// The operator of a requirement in a node selector, which also compares numbers.
+    /// Parses an operator name in a node selector, which also supports `Gt` and `Lt`.
     pub fn of_nodes(name: &str) -> Option<Self> {
         match name {
             "Gt" => Some(Self::GreaterThan),
@@ -220,7 +221,7 @@ impl Operator {
         }
     }
 
-    /// Whether a label meets a requirement with this operator and these values. An absent label is
+    /// Returns whether a label satisfies this operator with these values. An absent label is
     /// `None`.
     pub fn holds(self, label: Option<&str>, values: &[String]) -> bool {
         let is_listed = |label: &str| values.iter().any(|value| value == label);
@@ -235,7 +236,8 @@ impl Operator {
         }
     }
 
-    /// What is wrong with the number of values, or with their being integers.
+    /// Returns errors if this operator has the wrong number of values, or needs integers and has
+    /// other values.
     fn value_errors(self, values: &[String]) -> Vec<String> {
         let listed =
             || format!("[{}]", values.iter().map(|v| quoted(v)).collect::<Vec<_>>().join(","));

@@ -1,9 +1,9 @@
-//! The words of a label selector.
+//! The lexer for label selectors.
 //!
-//! Invariant: never fails; invalid input becomes [`SelectorToken::Error`], and the last token is
+//! Invariant: it never fails; invalid input becomes [`SelectorToken::Error`], and the last token is
 //! [`SelectorToken::End`]. A NUL byte ends the text, as it does for kube-apiserver.
 
-/// The kind of one word.
+/// The kind of a token in a label selector.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum SelectorToken {
     Error,
@@ -22,14 +22,14 @@ pub(super) enum SelectorToken {
     Open,
 }
 
-/// One word: its kind, and the text it was written as.
+/// A token of a label selector, with its source text.
 #[derive(Clone, Debug)]
 pub(super) struct Word {
     pub(super) token: SelectorToken,
     pub(super) text: String,
 }
 
-/// Splits a selector into words.
+/// Splits a selector into tokens.
 pub(super) fn words(selector: &str) -> Vec<Word> {
     let mut rest = selector.split('\0').next().unwrap_or_default();
     let mut words = Vec::new();
@@ -74,8 +74,8 @@ fn token(text: &str) -> Option<SelectorToken> {
     })
 }
 
-/// The longest run of symbols that is a word of the language. Every symbol alone is one, so the
-/// run has one or two bytes.
+/// Returns the length of the longest operator at the start of `rest`. Every single symbol is a
+/// token, so the length is one or two bytes.
 fn symbol_length(rest: &str) -> usize {
     match rest.get(..2) {
         Some("==" | "!=") => 2,

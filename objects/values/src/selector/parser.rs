@@ -1,7 +1,7 @@
-//! The grammar of label selectors in their text form.
+//! The parser for label selector strings.
 //!
-//! Invariant: looks one word ahead and never back. What is refused is refused where kube-apiserver
-//! stops reading, since its texts name the word that it found.
+//! Invariant: it looks one token ahead and never backtracks. It fails at the same token as
+//! kube-apiserver, because the error messages quote that token.
 
 use std::collections::BTreeSet;
 
@@ -9,13 +9,14 @@ use super::SelectorError;
 use super::labels::{Operator, Requirement, check_key};
 use super::lexer::{SelectorToken, Word, words};
 
-/// Reads words into requirements.
+/// Parses tokens into requirements.
 pub(super) struct Parser {
     words: Vec<Word>,
     at: usize,
 }
 
-/// Whether `in` and `notin` are operators here, or just names.
+/// Whether `in` and `notin` are treated as operators or as plain identifiers at the current
+/// position.
 #[derive(Clone, Copy, PartialEq)]
 enum KeywordMode {
     Operator,
@@ -27,7 +28,7 @@ impl Parser {
         Self { words: words(text), at: 0 }
     }
 
-    /// All requirements, as they are written.
+    /// Parses all requirements, in the order in which they are written.
     pub(super) fn selector(&mut self) -> Result<Vec<Requirement>, SelectorError> {
         let mut requirements = Vec::new();
         loop {
@@ -95,7 +96,7 @@ impl Parser {
 
     fn values(&mut self) -> Result<BTreeSet<String>, SelectorError> {
         if self.peek(KeywordMode::Value) != SelectorToken::Open {
-            // Compat: this one text of kube-apiserver has no comma.
+            // Compat: unlike its other messages, this kube-apiserver message has no comma.
             return Err(SelectorError(format!("found '{}' expected: '('", self.text())));
         }
         self.at += 1;
@@ -109,8 +110,8 @@ impl Parser {
         }
     }
 
-    /// Values up to the closing parenthesis; a comma with nothing before or after it stands for the
-    /// empty value too.
+    /// Parses the values up to the closing parenthesis. A comma with no value before or after it
+    /// adds the empty value.
     fn value_list(&mut self) -> Result<BTreeSet<String>, SelectorError> {
         let mut values = BTreeSet::new();
         loop {

@@ -1,4 +1,4 @@
-//! What the commands of the small shell print, and where to.
+//! Computes the output of simulated shell commands, and where it is redirected.
 
 use std::time::Duration;
 
@@ -6,18 +6,19 @@ use jiff::Timestamp;
 
 use super::{DATE, Environment, REDIRECT, UNKNOWN, look_up};
 
-/// What one command prints.
+/// The output of one simulated command.
 #[derive(Debug, PartialEq, Eq)]
 pub struct ScriptOutput {
     /// The time since the start of the script.
     pub after: Duration,
-    /// Whether it goes to standard error.
+    /// Whether the output goes to standard error.
     pub is_error: bool,
     pub(super) text: String,
 }
 
 impl ScriptOutput {
-    /// The text, if it is printed at this time. Unknown variables stand as they were written.
+    /// Returns the output text as printed at `time`. References to unknown variables are left
+    /// unexpanded.
     pub fn text(&self, time: Timestamp) -> String {
         let date = time.strftime("%a %b %e %H:%M:%S UTC %Y").to_string();
         self.text.replace(UNKNOWN, "").replace(DATE, &date)
@@ -33,7 +34,8 @@ pub(super) enum OutputTarget {
     File,
 }
 
-/// The words of a command without its redirections, and where these send its output.
+/// Returns a command's words without the redirections, and the resulting target of its standard
+/// output.
 pub(super) fn without_redirections(words: Vec<&str>) -> (Vec<&str>, OutputTarget) {
     let (mut words, mut kept, mut target) = (words.into_iter(), Vec::new(), OutputTarget::Stdout);
     while let Some(word) = words.next() {
@@ -51,7 +53,8 @@ pub(super) fn without_redirections(words: Vec<&str>) -> (Vec<&str>, OutputTarget
     (kept, target)
 }
 
-/// What a command prints; `None` if it is not one of those that only print.
+/// Returns a command's output, or `None` if it is not one of the supported commands that only
+/// print.
 pub(super) fn of(name: &str, arguments: &[&str], environment: Environment<'_>) -> Option<String> {
     Some(match (name, arguments) {
         ("echo", ["-n", words @ ..]) => words.join(" "),
@@ -66,7 +69,8 @@ pub(super) fn of(name: &str, arguments: &[&str], environment: Environment<'_>) -
         ("date", _) => format!("{DATE}\n"),
         ("hostname", _) => format!("{}\n", look_up(environment, "HOSTNAME").unwrap_or_default()),
         ("printenv", [name]) => format!("{}\n", look_up(environment, name)?),
-        // Any number of variables may have the value of one large annotation.
+        // Limit the total size, because any number of variables can hold the value of one large
+        // annotation.
         ("env" | "printenv", [])
             if environment.iter().map(|it| it.1.len()).sum::<usize>()
                 <= super::OUTPUT_BYTES_MAX =>

@@ -8,7 +8,7 @@ use serde_json::Value;
 use crate::formats;
 use crate::quantity::Quantity;
 
-/// Quantities by name. Equal are those of equal value, however they are written.
+/// A map from resource names to quantities. Equality compares numeric values, not notation.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Amounts(BTreeMap<String, Quantity>);
 
@@ -25,37 +25,37 @@ impl Amounts {
         value.as_object().into_iter().flatten().filter_map(read).collect()
     }
 
-    /// The JSON object.
+    /// Converts the amounts to a JSON object.
     pub fn to_json(&self) -> Value {
         self.0.iter().map(|(name, amount)| (name.clone(), amount.to_string())).collect()
     }
 
-    /// The amount of a name.
+    /// Returns the amount of a resource.
     pub fn get(&self, name: &str) -> Option<&Quantity> {
         self.0.get(name)
     }
 
-    /// Names and amounts, in the order of names.
+    /// Returns the resource names and amounts, sorted by name.
     pub fn iter(&self) -> impl Iterator<Item = (&str, &Quantity)> {
         self.0.iter().map(|(name, amount)| (name.as_str(), amount))
     }
 
-    /// The names, in order.
+    /// Returns the resource names in sorted order.
     pub fn names(&self) -> impl Iterator<Item = &str> {
         self.0.keys().map(String::as_str)
     }
 
-    /// Whether no amount is set.
+    /// Returns whether no amount is set.
     pub fn is_empty(&self) -> bool {
         self.0.is_empty()
     }
 
-    /// Sets one.
+    /// Sets the amount of a resource.
     pub fn set(&mut self, name: impl Into<String>, amount: Quantity) {
         self.0.insert(name.into(), amount);
     }
 
-    /// Adds others to them.
+    /// Adds the amounts in `more`, resource by resource.
     pub fn add(&mut self, more: &Self) {
         for (name, amount) in &more.0 {
             match self.0.get_mut(name) {
@@ -65,7 +65,7 @@ impl Amounts {
         }
     }
 
-    /// Raises each to what another says, where that is more.
+    /// Raises each amount to the amount in `least`, if that is larger.
     pub fn raise_to(&mut self, least: &Self) {
         for (name, amount) in &least.0 {
             if self.0.get(name).is_none_or(|there| there < amount) {
@@ -74,7 +74,7 @@ impl Amounts {
         }
     }
 
-    /// Takes others from them; nothing becomes less than nothing.
+    /// Subtracts the amounts in `less`, stopping at zero.
     pub fn reduce(&mut self, less: &Self) {
         for (name, amount) in &less.0 {
             if let Some(rest) = self.0.get_mut(name) {
@@ -86,7 +86,7 @@ impl Amounts {
         }
     }
 
-    /// What there is more of than before.
+    /// Returns the increase of each resource that grew compared with `before`.
     #[must_use]
     pub fn growth_from(&self, before: &Self) -> Self {
         let mut growth = self.clone();
@@ -95,7 +95,7 @@ impl Amounts {
         growth
     }
 
-    /// Those whose names are wanted.
+    /// Returns only the amounts whose resource names satisfy `is_wanted`.
     #[must_use]
     pub fn only(&self, is_wanted: impl Fn(&str) -> bool) -> Self {
         let wanted = self.0.iter().filter(|(name, _)| is_wanted(name));
@@ -109,7 +109,7 @@ impl FromIterator<(String, Quantity)> for Amounts {
     }
 }
 
-/// As refusals name them: `cpu=1,memory=1Gi`.
+/// Formats the amounts as in quota error messages: `cpu=1,memory=1Gi`.
 impl fmt::Display for Amounts {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         for (at, (name, amount)) in self.0.iter().enumerate() {
@@ -120,12 +120,13 @@ impl fmt::Display for Amounts {
     }
 }
 
-/// Whether a resource's name is without a domain, or has that of Kubernetes.
+/// Returns whether a resource name has no domain or is in the `kubernetes.io` domain.
 pub fn is_native(name: &str) -> bool {
     !name.contains('/') || name.contains("kubernetes.io/")
 }
 
-/// Whether the name has a third-party domain and is short enough to form a valid quota name.
+/// Returns whether a resource name has a third-party domain and is short enough to form a valid
+/// quota name.
 pub fn is_extended(name: &str) -> bool {
     !is_native(name)
         && !name.starts_with("requests.")

@@ -1,7 +1,8 @@
-//! What a ResourceClaim uses of a quota: devices, by class.
+//! Computes the quota usage of a ResourceClaim: the number of devices per class.
 //!
-//! Pods can ask for the devices of some classes as an extended resource. A claim then counts under
-//! that name too, except for what the pod that it was made for has been charged already.
+//! Pods can request the devices of some classes as an extended resource. A claim then also counts
+//! under that resource name, minus the amount already charged to the pod for which the claim was
+//! created.
 
 use std::collections::BTreeMap;
 
@@ -13,11 +14,11 @@ use super::{Amounts, items, text};
 use crate::quantity::Quantity;
 
 const OF_CLASS: &str = ".deviceclass.resource.k8s.io/devices";
-/// A request for all devices is charged for as many as a claim can have.
+/// The maximum number of devices in a claim. A request for all devices is charged this number.
 const DEVICES_MAX: u32 = 32;
 const MADE_FOR_POD: &str = "resource.kubernetes.io/extended-resource-claim";
 
-/// For each class that is an extended resource, its other names in quotas.
+/// The additional quota resource names of each device class that backs an extended resource.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct DeviceNames(BTreeMap<String, [String; 2]>);
 
@@ -39,7 +40,7 @@ impl DeviceNames {
     pub(super) fn usage(&self, claim: &Value) -> Amounts {
         let mut usage = Amounts::default();
         for request in items(&claim["spec"]["devices"]["requests"]) {
-            // Any alternative may be chosen, so each class is charged for its largest.
+            // Any alternative may be chosen, so each class is charged for its largest alternative.
             let mut largest = Amounts::default();
             for choice in items(&request["firstAvailable"]).chain(request.get("exactly")) {
                 largest.raise_to(&self.usage_of_choice(choice));
@@ -62,7 +63,8 @@ impl DeviceNames {
     }
 }
 
-/// The name and uid of the pod for whose extended resources the scheduler made this claim.
+/// Returns the name and UID of the pod for whose extended resources the scheduler created this
+/// claim.
 pub fn pod_of_claim(claim: &Value) -> Option<(&str, &str)> {
     let metadata = &claim["metadata"];
     let owner = items(&metadata["ownerReferences"]).find(|owner| owner["controller"] == true)?;
@@ -70,8 +72,8 @@ pub fn pod_of_claim(claim: &Value) -> Option<(&str, &str)> {
     is_for_pod.then(|| (text(&owner["name"]), text(&owner["uid"])))
 }
 
-/// What `pod` has paid of a claim. A pod pays for one claim only: the one that its status names,
-/// or else its oldest among `claims`.
+/// Returns the usage already charged to `pod` that offsets a claim. A pod offsets only one claim:
+/// the claim that its status names, or else its oldest claim in `claims`.
 pub fn paid_by_pod(claim: &Value, pod: &Value, claims: &[Value], now: Timestamp) -> Amounts {
     let owner = Some((text(&pod["metadata"]["name"]), text(&pod["metadata"]["uid"])));
     let age =

@@ -1,24 +1,26 @@
-//! What a pod asks for as a whole.
+//! Computes the total resource requests and limits of a pod.
 //!
-//! Invariant: the sum of its containers, or its largest init container if that is more; init
-//! containers that stay (`restartPolicy: Always`) count on with all that follow. What the pod says
-//! of itself as a whole counts in place of the sum. *Source*: Kubernetes 1.37, KEP-753.
+//! Invariant: the total is the sum over the containers, or the largest init container if that is
+//! more. Sidecars (init containers with `restartPolicy: Always`) are added to all containers that
+//! start after them. Pod-level resources replace the sum.
+//!
+//! *Source*: Kubernetes 1.37, KEP-753.
 
 use serde_json::Value;
 
 use super::{Amounts, items};
 
-/// Which of its resources.
+/// Selects either the requests or the limits of a container or pod.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ResourceSide {
-    /// What it is given at least.
+    /// The guaranteed minimum amounts.
     Requests,
-    /// What it may use at most.
+    /// The maximum amounts that may be used.
     Limits,
 }
 
 impl ResourceSide {
-    /// The field of `resources`.
+    /// Returns the name of the corresponding field in `resources`.
     pub fn field(self) -> &'static str {
         match self {
             Self::Requests => "requests",
@@ -27,7 +29,7 @@ impl ResourceSide {
     }
 }
 
-/// What a pod's spec asks for, without what the pod costs besides.
+/// Returns the total requests or limits in a pod's spec, excluding the pod overhead.
 pub fn asked_of_spec(pod: &Value, side: ResourceSide) -> Amounts {
     let spec = &pod["spec"];
     let of_container = |it: &Value| Amounts::of_json(&it["resources"][side.field()]);
@@ -36,7 +38,7 @@ pub fn asked_of_spec(pod: &Value, side: ResourceSide) -> Amounts {
     sum
 }
 
-/// Sets what the pod says of itself as a whole.
+/// Overrides the sums with the pod-level resources in `spec.resources`.
 pub(super) fn put_whole(sum: &mut Amounts, spec: &Value, side: ResourceSide) {
     let whole = Amounts::of_json(&spec["resources"][side.field()]);
     for (name, amount) in whole.iter().filter(|(name, _)| is_of_whole_pods(name)) {
@@ -44,12 +46,13 @@ pub(super) fn put_whole(sum: &mut Amounts, spec: &Value, side: ResourceSide) {
     }
 }
 
-/// Whether a pod can ask for it as a whole.
+/// Returns whether a resource can be set at pod level.
 pub(super) fn is_of_whole_pods(name: &str) -> bool {
     matches!(name, "cpu" | "memory") || name.starts_with("hugepages-")
 }
 
-/// The sum of what each container is said to ask for.
+/// Sums the amounts that `of_container` returns for a pod's containers, applying the rules for init
+/// containers and sidecars.
 pub(super) fn total(spec: &Value, of_container: impl Fn(&Value) -> Amounts) -> Amounts {
     let mut sum = Amounts::default();
     for container in items(&spec["containers"]) {
@@ -58,7 +61,8 @@ pub(super) fn total(spec: &Value, of_container: impl Fn(&Value) -> Amounts) -> A
     let (mut staying, mut largest) = (Amounts::default(), Amounts::default());
     for container in items(&spec["initContainers"]) {
         let mut now = of_container(container);
-        // Other resources of the sidecars so far cannot exceed the sum of all sidecars.
+        // Only this container's resources need the earlier sidecars added: for other resources, the
+        // sum of all sidecars is at least as large.
         let beside =
             now.names().filter_map(|name| Some((name.to_owned(), staying.get(name)?.clone())));
         now.add(&beside.collect());

@@ -1,6 +1,7 @@
-//! How quotas measure objects: by which names, how much, and which objects at all.
+//! The quota evaluators: which resource names apply to an object, how much it uses, and which
+//! objects a quota covers.
 //!
-//! Invariant: what the server charges for an object is what the controller counts for it.
+//! Invariant: the API server charges the same usage for an object as the controller computes.
 //!
 //! *Source*: the evaluators of Kubernetes 1.37.
 
@@ -16,19 +17,20 @@ use super::{Amounts, ResourceSide, is_extended, is_native, items, text};
 use crate::quantity::Quantity;
 use crate::time::Time;
 
-/// What containers ask for and may use, with and without a prefix.
+/// The compute resources, which quotas name with or without a `requests.` or `limits.` prefix.
 const COMPUTE: [&str; 3] = ["cpu", "memory", "ephemeral-storage"];
 const REQUESTS: &str = "requests.";
 const LIMITS: &str = "limits.";
 const HUGE_PAGES: &str = "hugepages-";
-/// Devices of a class, which Kubernetes counts among its own names.
+/// The prefix of the implicit resource name of a device class, which Kubernetes treats as a native
+/// name.
 const DEVICES: &str = "deviceclass.resource.kubernetes.io/";
-/// What a claim is charged for, as a whole and for its storage class.
+/// The quota resources of a PersistentVolumeClaim, charged both in total and per storage class.
 const OF_CLAIMS: [&str; 2] = ["persistentvolumeclaims", "requests.storage"];
 const OF_STORAGE_CLASS: &str = ".storageclass.storage.k8s.io/";
-/// Resources whose numbers also go by the bare name.
+/// The resources whose object count can also be limited by the plain name, without `count/`.
 const BARE: [&str; 4] = ["configmaps", "replicationcontrollers", "resourcequotas", "secrets"];
-/// Of these every container must say what it asks for, where a quota limits them.
+/// The compute resources that every container must specify if a quota limits them.
 const REQUIRED: [(&str, ResourceSide, &str); 6] = [
     ("cpu", ResourceSide::Requests, "cpu"),
     ("limits.cpu", ResourceSide::Limits, "cpu"),
@@ -38,11 +40,11 @@ const REQUIRED: [(&str, ResourceSide, &str); 6] = [
     ("requests.memory", ResourceSide::Requests, "memory"),
 ];
 
-/// How the objects of one resource are measured.
+/// The quota evaluator for the objects of one resource.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct QuotaMeasure {
     kind: UsageKind,
-    /// The name of their number: `count/deployments.apps`.
+    /// The quota name of the object count, such as `count/deployments.apps`.
     count: String,
     devices: DeviceNames,
 }
@@ -53,12 +55,12 @@ enum UsageKind {
     Services,
     Claims,
     Devices,
-    /// Only their number counts.
+    /// Only the number of objects is counted.
     Number,
 }
 
 impl QuotaMeasure {
-    /// *Shape*: none for events, which no quota counts.
+    /// Returns the evaluator for a resource. *Shape*: `None` for events, which quotas do not count.
     pub fn of(group: &str, resource: &str) -> Option<Self> {
         let kind = match (group, resource) {
             ("" | "events.k8s.io", "events") => return None,
@@ -75,13 +77,14 @@ impl QuotaMeasure {
         })
     }
 
-    /// The measure of ResourceClaims and their devices, in a cluster with these DeviceClasses.
+    /// Returns the evaluator for ResourceClaims and their devices, given the cluster's
+    /// DeviceClasses.
     pub fn of_devices(classes: &[Value]) -> Self {
         let count = "count/resourceclaims.resource.k8s.io".to_owned();
         Self { kind: UsageKind::Devices, count, devices: DeviceNames::of(classes) }
     }
 
-    /// The group and resource whose number goes by this name, if it is one of objects.
+    /// Returns the group and resource that a quota name counts, if the name is an object count.
     pub fn counted_resource(name: &str) -> Option<(&str, &str)> {
         let bare = || BARE.contains(&name).then_some(name);
         let dotted = name.strip_prefix("count/").or_else(bare)?;
@@ -89,7 +92,7 @@ impl QuotaMeasure {
         Some((group, resource))
     }
 
-    /// Whether a quota limits these objects by this name.
+    /// Returns whether a quota resource name applies to these objects.
     pub fn goes_by(&self, name: &str) -> bool {
         let is_own = match self.kind {
             UsageKind::Pods => is_of_pods(name),
@@ -108,7 +111,8 @@ impl QuotaMeasure {
         is_own || name == self.count
     }
 
-    /// Whether a write can make an object use more, or use it of another quota.
+    /// Returns whether a write can increase an object's usage or move the object into another
+    /// quota's scope.
     pub fn may_grow(&self, subresource: &str, new: &Value, old: Option<&Value>) -> bool {
         match (self.kind, subresource, old) {
             (_, "", None) => true,
@@ -120,7 +124,7 @@ impl QuotaMeasure {
         }
     }
 
-    /// Whether the quota with this spec is about an object.
+    /// Returns whether an object matches the scopes of the quota with this spec.
     pub fn is_in_scope(&self, spec: &Value, object: &Value) -> bool {
         let mut demands = ScopeDemand::all(spec);
         match self.kind {
@@ -132,7 +136,7 @@ impl QuotaMeasure {
         }
     }
 
-    /// What an object uses at a time.
+    /// Returns an object's quota usage at the time `now`.
     pub fn usage(&self, object: &Value, now: Timestamp) -> Amounts {
         let mut usage = match self.kind {
             UsageKind::Pods => usage_of_pod(object, now),
@@ -148,7 +152,8 @@ impl QuotaMeasure {
         usage
     }
 
-    /// What containers do not say and must, as a quota limits these names: `cpu for: a,b`.
+    /// Returns a message such as `cpu for: a,b` if containers omit requests or limits that the
+    /// quota names in `limited` require.
     pub fn missing(&self, limited: &[&str], object: &Value) -> Option<String> {
         if self.kind != UsageKind::Pods || is_sized_as_a_whole(object) {
             return None;
@@ -180,7 +185,8 @@ fn is_of_pods(name: &str) -> bool {
         || request.is_some_and(|request| !is_native(name) || request.starts_with(DEVICES))
 }
 
-/// Whether the pod says itself what it asks for, so that its containers need not.
+/// Returns whether a pod sets pod-level resources, in which case its containers need not set their
+/// own.
 fn is_sized_as_a_whole(pod: &Value) -> bool {
     let sides = [ResourceSide::Requests, ResourceSide::Limits];
     let amounts = sides.map(|side| pod["spec"]["resources"][side.field()].as_object());
@@ -210,7 +216,8 @@ pub(super) fn usage_of_pod(pod: &Value, now: Timestamp) -> Amounts {
     usage
 }
 
-/// Whether a pod uses nothing any more: it ended, or should have ended long ago, as on a lost node.
+/// Returns whether a pod has stopped using quota: it has terminated, or its deletion grace period
+/// has passed, as on a lost node.
 fn is_over(pod: &Value, now: Timestamp) -> bool {
     let metadata = &pod["metadata"];
     let deletion = Time::parse(text(&metadata["deletionTimestamp"])).ok();
@@ -255,7 +262,8 @@ fn usage_of_claim(claim: &Value) -> Amounts {
     charge(OF_CLAIMS[0], Quantity::from(1));
     let size = |amounts: &Value| Quantity::parse(text(&amounts["storage"])).ok();
     if let Some(asked) = size(&claim["spec"]["resources"]["requests"]) {
-        // A volume that is being made larger may not become smaller again.
+        // Charge the allocated size if it is larger, because a volume that is being expanded may
+        // not shrink again.
         let promised = size(&claim["status"]["allocatedResources"]);
         let mut size = promised.filter(|promised| *promised > asked).unwrap_or(asked);
         size.round_up(0);

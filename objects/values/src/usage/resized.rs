@@ -10,7 +10,8 @@ use serde_json::Value;
 use super::pods::{put_whole, total};
 use super::{Amounts, ResourceSide, items};
 
-/// What a pod takes up.
+/// Returns a pod's effective requests or limits, including a resize in progress and the pod
+/// overhead.
 pub(super) fn taken_up(pod: &Value, side: ResourceSide) -> Amounts {
     let (spec, field) = (&pod["spec"], side.field());
     let asked = |container: &Value| Amounts::of_json(&container["resources"][field]);
@@ -45,7 +46,7 @@ pub(super) fn taken_up(pod: &Value, side: ResourceSide) -> Amounts {
     sum
 }
 
-/// Whether the node can never give what was asked for last.
+/// Returns whether the node has marked the pod's latest resize as infeasible.
 fn is_infeasible(status: &Value) -> bool {
     let mut conditions = items(&status["conditions"]);
     let pending = conditions.find(|condition| condition["type"] == "PodResizePending");

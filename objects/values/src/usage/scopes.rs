@@ -1,12 +1,12 @@
-//! The scopes of quotas: which pods and claims one is about.
+//! Quota scopes, which select the pods and claims that a quota applies to.
 //!
-//! *Source*: Kubernetes 1.37; `Exists` is what a scope without an operator means.
+//! *Source*: Kubernetes 1.37. A scope without an operator means `Exists`.
 
 use serde_json::Value;
 
 use super::{items, text};
 
-/// A demand of a quota's scopes.
+/// One scope requirement of a quota.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct ScopeDemand<'a> {
     scope: &'a str,
@@ -15,7 +15,7 @@ pub(super) struct ScopeDemand<'a> {
 }
 
 impl<'a> ScopeDemand<'a> {
-    /// All demands of a quota's spec.
+    /// Returns all requirements from a quota's `scopes` and `scopeSelector`.
     pub(super) fn all(spec: &'a Value) -> impl Iterator<Item = Self> {
         let plain = |scope| Self { scope: text(scope), operator: "Exists", values: &Value::Null };
         let selector = |it: &'a Value| Self {
@@ -27,7 +27,7 @@ impl<'a> ScopeDemand<'a> {
         items(&spec["scopes"]).map(plain).chain(selectors.map(selector))
     }
 
-    /// Whether a pod meets it.
+    /// Returns whether a pod satisfies the requirement.
     pub(super) fn is_met_by_pod(self, pod: &Value) -> bool {
         let spec = &pod["spec"];
         let is_best_effort = pod["status"]["qosClass"] == "BestEffort";
@@ -42,7 +42,7 @@ impl<'a> ScopeDemand<'a> {
         }
     }
 
-    /// Whether a claim meets it.
+    /// Returns whether a PersistentVolumeClaim satisfies the requirement.
     pub(super) fn is_met_by_claim(self, claim: &Value) -> bool {
         let status = &claim["status"];
         let classes = [
@@ -53,7 +53,8 @@ impl<'a> ScopeDemand<'a> {
         self.scope == "VolumeAttributesClass" && self.selects(&classes.map(text))
     }
 
-    /// Whether the selector picks one of the names. An empty name counts as missing.
+    /// Returns whether the requirement matches any of the class names. An empty name counts as
+    /// missing.
     fn selects(self, names: &[&str]) -> bool {
         let mut names = names.iter().filter(|name| !name.is_empty()).peekable();
         let is_named = |name: &str| items(self.values).any(|value| value == name);
@@ -67,7 +68,7 @@ impl<'a> ScopeDemand<'a> {
     }
 }
 
-/// Whether a pod ends by itself after a while.
+/// Returns whether a pod has `activeDeadlineSeconds`, and so terminates after a time limit.
 pub(super) fn has_deadline(pod: &Value) -> bool {
     pod["spec"]["activeDeadlineSeconds"].as_i64().is_some_and(|seconds| seconds >= 0)
 }

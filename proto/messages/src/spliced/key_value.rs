@@ -1,10 +1,10 @@
 //! One `mvccpb.KeyValue` as its encoded bytes, and a borrowed view of its fields.
 //!
 //! Invariant: the canonical encoding is the one that protobuf writers produce for this message:
-//! fields in rising order, default values left out. [`KeyValueView::encode`] and
-//! [`EncodedKeyValue::encode`] are the only places that make it, and they agree byte for byte.
+//! fields in ascending order, default values omitted. Only [`KeyValueView::encode`] and
+//! [`EncodedKeyValue::encode`] produce it, and they agree byte for byte.
 //!
-//! Must not know: revisions' meaning, the store.
+//! Must not know: the meaning of revisions, the store.
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 use prost::encoding::{self, DecodeContext, WireType};
@@ -21,8 +21,8 @@ const LEASE: u32 = 6;
 
 /// The bytes of one encoded `mvccpb.KeyValue`.
 ///
-/// As a protobuf message it encodes by copying its bytes, so it may stand wherever a `KeyValue`
-/// stands. Cloning shares the bytes.
+/// As a protobuf message it encodes by copying its bytes, so it can be used in place of a
+/// `KeyValue`. Cloning shares the bytes.
 #[derive(Clone, PartialEq, Eq, Hash, Default)]
 pub struct EncodedKeyValue(pub Bytes);
 
@@ -41,7 +41,7 @@ impl EncodedKeyValue {
         KeyValue::decode(self.0.clone())
     }
 
-    /// Looks at the fields without copying.
+    /// Returns a view of the fields without copying.
     ///
     /// # Errors
     /// The bytes are not an encoded `KeyValue`: they are damaged, and a retry does not help.
@@ -77,7 +77,7 @@ impl Message for EncodedKeyValue {
         buf: &mut impl Buf,
         ctx: DecodeContext,
     ) -> Result<(), DecodeError> {
-        // The bytes are ours alone while a message is being decoded, so this seldom copies.
+        // The buffer is not shared while a message is being decoded, so this rarely copies.
         let mut bytes = match std::mem::take(&mut self.0).try_into_mut() {
             Ok(bytes) => bytes,
             Err(shared) => BytesMut::from(&shared[..]),
@@ -96,7 +96,7 @@ impl Message for EncodedKeyValue {
     }
 }
 
-/// Copies one field as it is; groups, which etcd never sends, are dropped.
+/// Copies one field unchanged. Groups, which etcd never sends, are dropped.
 fn append_field(
     bytes: &mut BytesMut,
     tag: u32,
@@ -137,11 +137,11 @@ fn append_field(
 pub struct KeyValueView<'a> {
     /// The key; never empty in a stored value.
     pub key: &'a [u8],
-    /// The revision at which the key came into being; 0 for a tombstone.
+    /// The revision at which the key was created; 0 for a tombstone.
     pub create_revision: i64,
     /// The revision of the last change.
     pub mod_revision: i64,
-    /// How often the key was put since it came into being; 0 for a tombstone.
+    /// The number of puts since the key was created; 0 for a tombstone.
     pub version: i64,
     /// The value.
     pub value: &'a [u8],
@@ -150,7 +150,8 @@ pub struct KeyValueView<'a> {
 }
 
 impl<'a> KeyValueView<'a> {
-    /// Parses encoded bytes; unknown fields are skipped, a repeated field's last value holds.
+    /// Parses encoded bytes. Unknown fields are skipped, and the last value of a repeated field
+    /// wins.
     ///
     /// # Errors
     /// The bytes are not an encoded `KeyValue`: they are damaged, and a retry does not help.
@@ -173,7 +174,7 @@ impl<'a> KeyValueView<'a> {
         Ok(view)
     }
 
-    /// Encodes canonically, without an owned message in between.
+    /// Encodes the fields canonically, without building an owned message first.
     #[must_use]
     pub fn encode(&self) -> EncodedKeyValue {
         let mut bytes = BytesMut::with_capacity(self.encoded_len());
@@ -186,7 +187,7 @@ impl<'a> KeyValueView<'a> {
         EncodedKeyValue(bytes.freeze())
     }
 
-    /// The length of [`KeyValueView::encode`]'s result, in bytes.
+    /// Returns the length of [`KeyValueView::encode`]'s result, in bytes.
     #[must_use]
     pub fn encoded_len(&self) -> usize {
         let int64 = |tag, value: i64| match value {
@@ -245,7 +246,8 @@ fn parse_int64(wire_type: WireType, rest: &mut &[u8]) -> Result<i64, DecodeError
 fn parse_slice<'a>(wire_type: WireType, rest: &mut &'a [u8]) -> Result<&'a [u8], DecodeError> {
     encoding::wire_type::check_wire_type(WireType::LengthDelimited, wire_type)?;
     let before = *rest;
-    // Checks the length against what is left, with prost's own errors.
+    // Skipping the field checks its length against the remaining bytes and yields prost's own
+    // errors.
     encoding::skip_field(wire_type, KEY, rest, DecodeContext::default())?;
     let mut field = &before[..before.len() - rest.len()];
     encoding::decode_varint(&mut field)?;

@@ -1,12 +1,12 @@
-//! Wire-identical forms of etcd's hot answers whose key-values are already encoded.
+//! Wire-identical forms of etcd's hot-path responses, whose key-values are already encoded.
 //!
-//! A stored value is one encoded `mvccpb.KeyValue`. These types carry those bytes through to the
-//! socket: encoding an answer copies them, and nothing is decoded on the way.
+//! A stored value is one encoded `mvccpb.KeyValue`. These types carry those bytes to the socket:
+//! encoding a response copies them without decoding them.
 //!
-//! Invariants: every type encodes to the bytes that its plain twin in [`crate::etcdserverpb`] with
-//! the same content encodes to (property-tested), and decodes what the twin encodes. Code that puts
-//! bytes in vouches that they are one canonical encoded message: field numbers rising, defaults
-//! left out.
+//! Invariants: every type encodes to the same bytes as its plain counterpart in
+//! [`crate::etcdserverpb`] with the same content (property-tested), and decodes the counterpart's
+//! encoding. Code that supplies bytes must guarantee that they are one canonically encoded message:
+//! ascending field numbers, defaults omitted.
 //!
 //! Must not know: where the bytes come from.
 

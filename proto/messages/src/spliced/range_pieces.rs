@@ -1,9 +1,9 @@
-//! The bytes of a long range answer, piece by piece: they are never all in one place.
+//! Encodes a large range response in pieces, so that the whole encoding is never in memory at once.
 //!
-//! Invariant: the pieces joined are what [`Message::encode`] makes of the answer. A key-value's
-//! memory is given back once its piece has been.
+//! Invariant: the concatenated pieces equal the output of [`Message::encode`] for the response. A
+//! key-value's memory is released along with its piece.
 //!
-//! Must not know: who sends them.
+//! Must not know: how the pieces are sent.
 
 use bytes::{BufMut as _, Bytes, BytesMut};
 use prost::Message;
@@ -11,24 +11,25 @@ use prost::encoding::{WireType, encode_key, encode_varint};
 
 use super::{EncodedKeyValue, RangeResponse};
 
-/// *Units*: bytes; what pieces are filled up to.
+/// The maximum size to which a piece is filled. *Units*: bytes.
 const PIECE_BYTES: usize = 64 << 10;
-/// A key-value this long is a piece of its own, and is not copied. *Units*: bytes.
+/// The size from which a key-value becomes a separate piece instead of being copied. *Units*:
+/// bytes.
 const LONG_BYTES: usize = 16 << 10;
 /// The number of the field `kvs`.
 const KEY_VALUES: u32 = 2;
-/// *Units*: bytes; what stands before a key-value, at most.
+/// The maximum size of the tag and length that precede a key-value. *Units*: bytes.
 const HEAD_BYTES_MAX: usize = 11;
 
-/// See the module's page.
+/// An iterator over the encoded bytes of a range response, in pieces.
 #[derive(Clone, Debug)]
 pub struct RangePieces {
-    /// What comes before the key-values; empty once it was given.
+    /// The encoded fields before the key-values; empty after they have been returned.
     head: Bytes,
     kvs: std::vec::IntoIter<EncodedKeyValue>,
-    /// A long key-value whose head was given.
+    /// A large key-value that is the next piece; its tag and length have already been returned.
     long: Option<Bytes>,
-    /// What comes after them; empty once it was given.
+    /// The encoded fields after the key-values; empty after they have been returned.
     tail: Bytes,
 }
 

@@ -1,100 +1,100 @@
-//! The answers of the key-value service, with encoded key-values.
+//! The responses of the KV service, with already encoded key-values.
 //!
-//! Invariant: fields, numbers and presence are those of the plain twins in
+//! Invariant: fields, numbers and presence equal those of the plain types in
 //! [`crate::etcdserverpb`]; only `KeyValue` is replaced by [`EncodedKeyValue`].
 //!
-//! Must not know: how an answer comes about.
+//! Must not know: how a response is computed.
 
 use super::EncodedKeyValue;
 use crate::etcdserverpb::ResponseHeader;
 
-/// Twin of [`crate::etcdserverpb::RangeResponse`].
+/// The form of [`crate::etcdserverpb::RangeResponse`] with already encoded key-values.
 #[derive(Clone, PartialEq, Eq, Hash, prost::Message)]
 pub struct RangeResponse {
-    /// Who answered, and at which revision.
+    /// The response header, with the responding member and its revision.
     #[prost(message, optional, tag = "1")]
     pub header: Option<ResponseHeader>,
-    /// The key-values, in the asked order; empty when only the count was asked.
+    /// The key-values in the requested order; empty if only the count was requested.
     #[prost(message, repeated, tag = "2")]
     pub kvs: Vec<EncodedKeyValue>,
-    /// There were more than the limit.
+    /// Whether the range has more keys than the request's limit.
     #[prost(bool, tag = "3")]
     pub more: bool,
-    /// All keys in the range, whatever the limit.
+    /// The total number of keys in the range, regardless of the limit.
     #[prost(int64, tag = "4")]
     pub count: i64,
 }
 
-/// Twin of [`crate::etcdserverpb::RangeStreamResponse`].
+/// The form of [`crate::etcdserverpb::RangeStreamResponse`] with already encoded key-values.
 #[derive(Clone, PartialEq, Eq, Hash, prost::Message)]
 pub struct RangeStreamResponse {
-    /// One piece; all pieces merged are the answer of a plain Range.
+    /// One chunk of the result. All chunks merged equal the response of a plain Range.
     #[prost(message, optional, tag = "1")]
     pub range_response: Option<RangeResponse>,
 }
 
-/// Twin of [`crate::etcdserverpb::PutResponse`].
+/// The form of [`crate::etcdserverpb::PutResponse`] with an already encoded key-value.
 #[derive(Clone, PartialEq, Eq, Hash, prost::Message)]
 pub struct PutResponse {
-    /// Who answered, and at which revision.
+    /// The response header, with the responding member and its revision.
     #[prost(message, optional, tag = "1")]
     pub header: Option<ResponseHeader>,
-    /// The key-value before the put, when asked for and present.
+    /// The key-value before the put, if it was requested and existed.
     #[prost(message, optional, tag = "2")]
     pub prev_kv: Option<EncodedKeyValue>,
 }
 
-/// Twin of [`crate::etcdserverpb::DeleteRangeResponse`].
+/// The form of [`crate::etcdserverpb::DeleteRangeResponse`] with already encoded key-values.
 #[derive(Clone, PartialEq, Eq, Hash, prost::Message)]
 pub struct DeleteRangeResponse {
-    /// Who answered, and at which revision.
+    /// The response header, with the responding member and its revision.
     #[prost(message, optional, tag = "1")]
     pub header: Option<ResponseHeader>,
     /// How many keys were deleted.
     #[prost(int64, tag = "2")]
     pub deleted: i64,
-    /// The deleted key-values in key order, when asked for.
+    /// The deleted key-values in key order, if they were requested.
     #[prost(message, repeated, tag = "3")]
     pub prev_kvs: Vec<EncodedKeyValue>,
 }
 
-/// Twin of [`crate::etcdserverpb::TxnResponse`].
+/// The form of [`crate::etcdserverpb::TxnResponse`] with already encoded key-values.
 #[derive(Clone, PartialEq, Eq, Hash, prost::Message)]
 pub struct TxnResponse {
-    /// Who answered, and at which revision.
+    /// The response header, with the responding member and its revision.
     #[prost(message, optional, tag = "1")]
     pub header: Option<ResponseHeader>,
-    /// The comparisons held, so the success branch ran.
+    /// Whether all comparisons were true, so that the success branch ran.
     #[prost(bool, tag = "2")]
     pub succeeded: bool,
-    /// One answer per operation of the branch that ran.
+    /// One response per operation of the branch that ran.
     #[prost(message, repeated, tag = "3")]
     pub responses: Vec<ResponseOp>,
 }
 
-/// Twin of [`crate::etcdserverpb::ResponseOp`].
+/// The form of [`crate::etcdserverpb::ResponseOp`] with already encoded key-values.
 #[derive(Clone, PartialEq, Eq, Hash, prost::Message)]
 pub struct ResponseOp {
-    /// The answer of the operation.
+    /// The response to the operation.
     #[prost(oneof = "response_op::Response", tags = "1, 2, 3, 4")]
     pub response: Option<response_op::Response>,
 }
 
 /// The oneof of [`ResponseOp`].
 pub mod response_op {
-    /// Twin of [`crate::etcdserverpb::response_op::Response`].
+    /// The form of [`crate::etcdserverpb::response_op::Response`] with already encoded key-values.
     #[derive(Clone, PartialEq, Eq, Hash, prost::Oneof)]
     pub enum Response {
-        /// Answer of a range.
+        /// The response to a range operation.
         #[prost(message, tag = "1")]
         ResponseRange(super::RangeResponse),
-        /// Answer of a put.
+        /// The response to a put operation.
         #[prost(message, tag = "2")]
         ResponsePut(super::PutResponse),
-        /// Answer of a delete.
+        /// The response to a delete operation.
         #[prost(message, tag = "3")]
         ResponseDeleteRange(super::DeleteRangeResponse),
-        /// Answer of a nested transaction.
+        /// The response to a nested transaction.
         #[prost(message, tag = "4")]
         ResponseTxn(super::TxnResponse),
     }

@@ -1,10 +1,10 @@
-//! A watch answer whose events are already encoded.
+//! A watch response whose events are already encoded.
 //!
-//! Invariant: [`EncodedEvents`] is what the `events` field of a watch answer looks like on the
-//! wire: for each event the tag of field 11, a length, and the encoded `mvccpb.Event`. An event
-//! is encoded once and its bytes are joined into the answers of all its watchers.
+//! Invariant: [`EncodedEvents`] holds the wire form of a watch response's `events` field: for each
+//! event, the tag of field 11, a length, and the encoded `mvccpb.Event`. An event is encoded once,
+//! and its bytes are copied into the responses of all its watchers.
 //!
-//! Must not know: who watches, or which revisions belong together.
+//! Must not know: the watchers, or which revisions belong together.
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 use prost::encoding::{self, DecodeContext, WireType};
@@ -27,7 +27,7 @@ const EVENT_TYPE: u32 = 1;
 const EVENT_KV: u32 = 2;
 const EVENT_PREV_KV: u32 = 3;
 
-/// Encoded events, ready to be the `events` field of a watch answer. Cloning shares the bytes.
+/// Encoded events, ready to be the `events` field of a watch response. Cloning shares the bytes.
 #[derive(Clone, PartialEq, Eq, Hash, Debug, Default)]
 pub struct EncodedEvents {
     /// The events, each with the tag of field 11 and its length.
@@ -38,7 +38,7 @@ impl EncodedEvents {
     /// Encodes one event from the encoded key-values.
     ///
     /// # Shape
-    /// `kv` is an encoded `KeyValue`; of a delete it holds only the key and the revision.
+    /// `kv` is an encoded `KeyValue`; for a delete it holds only the key and the revision.
     #[must_use]
     pub fn one(kind: EventType, kv: &[u8], prev_kv: Option<&[u8]>) -> Self {
         let mut builder = EncodedEventsBuilder::default();
@@ -46,20 +46,20 @@ impl EncodedEvents {
         builder.finish()
     }
 
-    /// The length that [`EncodedEvents::one`] would have, in bytes.
+    /// Returns the length in bytes that the result of [`EncodedEvents::one`] would have.
     #[must_use]
     pub fn one_len(kind: EventType, kv: &[u8], prev_kv: Option<&[u8]>) -> usize {
         let event = event_len(kind, kv, prev_kv);
         encoding::key_len(EVENTS) + encoding::encoded_len_varint(event as u64) + event
     }
 
-    /// There are no events.
+    /// Returns whether there are no events.
     #[must_use]
     pub fn is_empty(&self) -> bool {
         self.bytes.is_empty()
     }
 
-    /// The length on the wire, in bytes.
+    /// Returns the encoded length of the events, in bytes.
     #[must_use]
     pub fn len(&self) -> usize {
         self.bytes.len()
@@ -81,16 +81,16 @@ pub struct EncodedEventsBuilder {
 }
 
 impl EncodedEventsBuilder {
-    /// An empty builder with room for `capacity_bytes`.
+    /// Creates an empty builder with a capacity of `capacity_bytes`.
     #[must_use]
     pub fn with_capacity(capacity_bytes: usize) -> Self {
         Self { bytes: BytesMut::with_capacity(capacity_bytes) }
     }
 
-    /// Encodes one event behind those that are there.
+    /// Encodes and appends one event.
     ///
     /// # Shape
-    /// `kv` is an encoded `KeyValue`; of a delete it holds only the key and the revision.
+    /// `kv` is an encoded `KeyValue`; for a delete it holds only the key and the revision.
     pub fn push(&mut self, kind: EventType, kv: &[u8], prev_kv: Option<&[u8]>) {
         let event = event_len(kind, kv, prev_kv);
         encoding::encode_key(EVENTS, WireType::LengthDelimited, &mut self.bytes);
@@ -109,19 +109,19 @@ impl EncodedEventsBuilder {
         self.bytes.put_slice(&events.bytes);
     }
 
-    /// The length so far, in bytes.
+    /// Returns the length of the events added so far, in bytes.
     #[must_use]
     pub fn len(&self) -> usize {
         self.bytes.len()
     }
 
-    /// Nothing was pushed yet.
+    /// Returns whether no events have been added.
     #[must_use]
     pub fn is_empty(&self) -> bool {
         self.bytes.is_empty()
     }
 
-    /// The joined events.
+    /// Returns the concatenated events.
     #[must_use]
     pub fn finish(self) -> EncodedEvents {
         EncodedEvents { bytes: self.bytes.freeze() }
@@ -147,22 +147,23 @@ fn put_message(tag: u32, encoded: &[u8], bytes: &mut BytesMut) {
     bytes.put_slice(encoded);
 }
 
-/// Twin of [`crate::etcdserverpb::WatchResponse`].
+/// The form of [`crate::etcdserverpb::WatchResponse`] with already encoded events.
 #[derive(Clone, PartialEq, Eq, Hash, Debug, Default)]
 pub struct WatchResponse {
-    /// Who answers, and at which revision.
+    /// The response header, with the responding member and its revision.
     pub header: Option<ResponseHeader>,
-    /// The watcher that is meant; -1 = all of the stream, or none that came into being.
+    /// The ID of the watcher that the response is for. -1 means all watchers of the stream, or a
+    /// watcher that could not be created.
     pub watch_id: i64,
-    /// The first answer of a watcher.
+    /// Whether this is the watcher's first response, which confirms its creation.
     pub created: bool,
-    /// The last answer of a watcher.
+    /// Whether the watcher was canceled, so that this is its last response.
     pub canceled: bool,
-    /// The revision below which history is gone; not 0 when the watcher fell below it.
+    /// The compacted revision if the watcher needed history older than that, otherwise 0.
     pub compact_revision: i64,
-    /// Why the watcher ended.
+    /// The reason why the watcher was canceled.
     pub cancel_reason: String,
-    /// More events of the same revision follow in the next answer.
+    /// Whether more events of the same revision follow in the next response.
     pub fragment: bool,
     /// The events, oldest first.
     pub events: EncodedEvents,

@@ -10,36 +10,36 @@
 pub enum Code {
     /// The call succeeded.
     Ok = 0,
-    /// The caller gave up.
+    /// The caller canceled the call.
     Cancelled = 1,
     /// An error without a code.
     Unknown = 2,
     /// The request can never succeed.
     InvalidArgument = 3,
-    /// Time ran out.
+    /// The deadline expired before the call finished.
     DeadlineExceeded = 4,
-    /// The named thing does not exist.
+    /// The requested entity does not exist.
     NotFound = 5,
-    /// The thing exists already.
+    /// The entity to create already exists.
     AlreadyExists = 6,
-    /// The caller is known and may not.
+    /// The caller is authenticated but lacks permission.
     PermissionDenied = 7,
     /// A limit or quota is used up.
     ResourceExhausted = 8,
-    /// The state does not allow it.
+    /// The system is not in a state that allows the operation.
     FailedPrecondition = 9,
-    /// A conflict with another call.
+    /// The call was aborted because it conflicted with another call.
     Aborted = 10,
-    /// Beyond the valid range.
+    /// An argument is outside the valid range.
     OutOfRange = 11,
-    /// The call is not offered.
+    /// The server does not implement the call.
     Unimplemented = 12,
     /// An invariant does not hold.
     Internal = 13,
-    /// Not now; a retry may help.
+    /// The service is temporarily unavailable; a retry may help.
     Unavailable = 14,
     /// Data is lost or damaged.
     DataLoss = 15,
-    /// The caller is not known.
+    /// The caller is not authenticated.
     Unauthenticated = 16,
 }

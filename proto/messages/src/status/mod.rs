@@ -1,11 +1,12 @@
-//! etcd's error table: one row per error, with the gRPC code and the exact text.
+//! etcd's error table: one row per error, with the gRPC code and the exact message.
 //!
-//! Invariants: texts are unique and are etcd's, letter by letter, because clients find an error by
-//! its text and not by its code. A row never changes: a text may be part of the replicated state.
+//! Invariants: messages are unique and identical to etcd's, because clients identify an error by
+//! its message and not by its code. A row never changes, because a message may be part of the
+//! replicated state.
 //!
-//! Compat: a real etcd answers `NotEnoughStartedMembers` and `TooManyRequests` with the code
-//! Unknown on the wire, since it maps them to its client-side form; the table has the published
-//! codes, and clients, which look at the text, see no difference.
+//! Compat: etcd returns `NotEnoughStartedMembers` and `TooManyRequests` with the code Unknown on
+//! the wire, because it maps them to its client-side form. This table has the published codes;
+//! clients match on the message and see no difference.
 //!
 //! Must not know: where an error arises, or any gRPC library.
 
@@ -15,9 +16,9 @@ mod table;
 pub use code::Code;
 pub use table::EtcdError;
 
-/// Why a watch whose start lies below the compacted revision, or is negative, is canceled.
+/// The cancel reason for a watch whose start revision is compacted or negative.
 pub const WATCH_COMPACTED: &str = "etcdserver: mvcc: required revision has been compacted";
-/// Why a watch of an empty range is canceled.
+/// The cancel reason for a watch on an empty key range.
 pub const WATCH_RANGE_EMPTY: &str = "mvcc: watcher range is empty";
-/// Why a watch with an id that is in use on its stream is canceled.
+/// The cancel reason for a watch whose ID is already in use on its stream.
 pub const WATCH_ID_DUPLICATE: &str = "mvcc: duplicate watch ID provided on the WatchStream";

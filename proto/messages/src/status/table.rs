@@ -1,12 +1,13 @@
-//! The rows of the error table.
+//! The rows of etcd's error table.
 //!
-//! Invariants: see the module above; the tests hold a second, independently written copy.
+//! Invariants: those of the parent module. The tests contain a second, independently written copy
+//! of the table.
 //!
 //! Must not know: where an error arises.
 
 use super::Code;
 
-/// Writes the enum and its three look-ups from one list of rows.
+/// Generates the error enum and its three lookup functions from one list of rows.
 macro_rules! table {
     ($($(#[doc = $doc:literal])+ $name:ident, $code:ident, $message:literal;)+) => {
         /// An error of etcd's API.
@@ -19,7 +20,7 @@ macro_rules! table {
             /// Every error, in the order of the table.
             pub const ALL: &[Self] = &[$(Self::$name,)+];
 
-            /// The gRPC code.
+            /// Returns the error's gRPC status code.
             #[must_use]
             pub const fn code(self) -> Code {
                 match self {
@@ -27,7 +28,7 @@ macro_rules! table {
                 }
             }
 
-            /// The exact text by which clients know the error.
+            /// Returns the exact message by which clients identify the error.
             #[must_use]
             pub const fn message(self) -> &'static str {
                 match self {
@@ -35,7 +36,7 @@ macro_rules! table {
                 }
             }
 
-            /// The error with this exact text, if there is one.
+            /// Returns the error with exactly this message, if there is one.
             #[must_use]
             pub fn from_message(message: &str) -> Option<Self> {
                 match message.strip_prefix("etcdserver: ")? {
@@ -48,82 +49,82 @@ macro_rules! table {
 }
 
 table! {
-    /// A key is needed and none was given.
+    /// The request needs a key but has none.
     EmptyKey, InvalidArgument, "key is not provided";
     /// The key that `ignore_value` or `ignore_lease` refers to does not exist, or an operation is
     /// empty.
     KeyNotFound, InvalidArgument, "key not found";
-    /// `ignore_value` together with a value.
+    /// A put sets both `ignore_value` and a value.
     ValueProvided, InvalidArgument, "value is provided";
-    /// `ignore_lease` together with a lease.
+    /// A put sets both `ignore_lease` and a lease.
     LeaseProvided, InvalidArgument, "lease is provided";
-    /// More operations in a transaction than the member allows.
+    /// A transaction has more operations than the member allows.
     TooManyOps, InvalidArgument, "too many operations in txn request";
     /// One branch of a transaction writes a key twice.
     DuplicateKey, InvalidArgument, "duplicate key given in txn request";
-    /// The API version in the metadata cannot be read.
+    /// The client API version in the gRPC metadata is invalid.
     InvalidClientApiVersion, InvalidArgument, "invalid client api version";
-    /// An unknown sort order or target.
+    /// A range request has an unknown sort order or sort target.
     InvalidSortOption, InvalidArgument, "invalid sort option";
-    /// The asked revision is older than the compacted one.
+    /// The requested revision is older than the compacted revision.
     Compacted, OutOfRange, "mvcc: required revision has been compacted";
-    /// The asked revision is newer than the current one.
+    /// The requested revision is newer than the current revision.
     FutureRevision, OutOfRange, "mvcc: required revision is a future revision";
     /// The space quota is used up.
     NoSpace, ResourceExhausted, "mvcc: database space exceeded";
-    /// No such lease.
+    /// The lease does not exist.
     LeaseNotFound, NotFound, "requested lease not found";
-    /// The asked lease id is taken.
+    /// The requested lease ID is already in use.
     LeaseExists, FailedPrecondition, "lease already exists";
-    /// The asked time to live is above 9,000,000,000 s.
+    /// The requested lease TTL exceeds 9,000,000,000 seconds.
     LeaseTtlTooLarge, OutOfRange, "too large lease TTL";
-    /// The watch was ended by the server.
+    /// The server canceled the watch.
     WatchCanceled, Cancelled, "watch canceled";
-    /// The member id is taken.
+    /// The member ID is already in use.
     MemberExists, FailedPrecondition, "member ID already exist";
     /// A peer URL belongs to another member.
     PeerUrlExists, FailedPrecondition, "Peer URLs already exists";
-    /// The change would leave too few started members.
+    /// The membership change would leave too few started members.
     MemberNotEnoughStarted, FailedPrecondition,
         "re-configuration failed due to not enough started members";
-    /// A peer URL cannot be read.
+    /// A peer URL is invalid.
     MemberBadUrls, InvalidArgument, "given member URLs are invalid";
-    /// No such member.
+    /// The member does not exist.
     MemberNotFound, NotFound, "member not found";
     /// Only a learner can be promoted.
     MemberNotLearner, FailedPrecondition, "can only promote a learner member";
     /// The learner lags too far behind to be promoted.
     LearnerNotReady, FailedPrecondition,
         "can only promote a learner member which is in sync with leader";
-    /// No further learner is allowed.
+    /// The cluster already has the maximum number of learners.
     TooManyLearners, FailedPrecondition, "too many learner members in cluster";
     /// The request is meant for another cluster.
     ClusterIdMismatch, FailedPrecondition, "cluster ID mismatch";
     /// The request exceeds the size limit.
     RequestTooLarge, InvalidArgument, "request is too large";
-    /// Too much waits to be committed or applied; a later retry helps.
+    /// Too many proposals are waiting to be committed or applied; retry later.
     TooManyRequests, ResourceExhausted, "too many requests";
     /// Authentication needs the user `root`.
     RootUserNotExist, FailedPrecondition, "root user does not exist";
     /// Authentication needs the user `root` to have the role `root`.
     RootRoleNotExist, FailedPrecondition, "root user does not have root role";
-    /// The user exists.
+    /// The user already exists.
     UserAlreadyExists, FailedPrecondition, "user name already exists";
-    /// A user needs a name.
+    /// The user name is empty.
     UserEmpty, InvalidArgument, "user name is empty";
-    /// No such user.
+    /// The user does not exist.
     UserNotFound, FailedPrecondition, "user name not found";
-    /// The role exists.
+    /// The role already exists.
     RoleAlreadyExists, FailedPrecondition, "role name already exists";
-    /// No such role.
+    /// The role does not exist.
     RoleNotFound, FailedPrecondition, "role name not found";
-    /// A role needs a name.
+    /// The role name is empty.
     RoleEmpty, InvalidArgument, "role name is empty";
-    /// Wrong user or password.
+    /// The user name or password is wrong.
     AuthFailed, InvalidArgument, "authentication failed, invalid user ID or password";
-    /// A grant needs a permission.
+    /// A request to grant a permission does not specify the permission.
     PermissionNotGiven, InvalidArgument, "permission not given";
-    /// The user may not do this.
+    /// The user lacks permission for the request.
     PermissionDenied, PermissionDenied, "permission denied";
     /// The user does not have the role.
     RoleNotGranted, FailedPrecondition, "role is not granted to the user";
@@ -135,39 +136,39 @@ table! {
     InvalidAuthToken, Unauthenticated, "invalid auth token";
     /// The change would lock all users out.
     InvalidAuthMgmt, InvalidArgument, "invalid auth management";
-    /// Users or roles changed since the token was given; authenticate again.
+    /// Users or roles have changed since the token was issued; authenticate again.
     AuthOldRevision, InvalidArgument, "revision of auth store is old";
     /// No leader is known; a retry helps.
     NoLeader, Unavailable, "no leader";
-    /// The member does not lead.
+    /// The member is not the leader.
     NotLeader, FailedPrecondition, "not leader";
     /// The leader changed while the request was under way.
     LeaderChanged, Unavailable, "leader changed";
-    /// The cluster version does not allow it yet.
+    /// The cluster version does not support the request yet.
     NotCapable, FailedPrecondition, "not capable";
-    /// The member is going away.
+    /// The member is shutting down.
     Stopped, Unavailable, "server stopped";
-    /// The outcome is unknown: time ran out.
+    /// The request timed out, so its outcome is unknown.
     Timeout, Unavailable, "request timed out";
-    /// The outcome is unknown: time ran out, probably because the leader was lost.
+    /// The request timed out, probably because the leader was lost. Its outcome is unknown.
     TimeoutDueToLeaderFail, Unavailable,
         "request timed out, possibly due to previous leader failure";
-    /// The outcome is unknown: time ran out, probably because of the network.
+    /// The request timed out, probably because of the network. Its outcome is unknown.
     TimeoutDueToConnectionLost, Unavailable, "request timed out, possibly due to connection lost";
-    /// This member applies too slowly to answer in time.
+    /// This member applies entries too slowly to respond in time.
     TimeoutWaitAppliedIndex, Unavailable,
         "request timed out, waiting for the applied index took too long";
-    /// A quorum was not connected long enough for a membership change.
+    /// A membership change was rejected because a quorum has not been connected for long enough.
     Unhealthy, Unavailable, "unhealthy cluster";
-    /// A member holds damaged data; writes are refused.
+    /// A member has corrupt data, so writes are rejected.
     Corrupt, DataLoss, "corrupt cluster";
-    /// A learner does not serve this.
+    /// A learner does not serve this kind of request.
     NotSupportedForLearner, FailedPrecondition, "rpc not supported for learner";
     /// The named member cannot become the leader.
     BadLeaderTransferee, FailedPrecondition, "bad leader transferee";
-    /// The target version cannot be read.
+    /// The target version of a downgrade is malformed.
     WrongDowngradeVersionFormat, InvalidArgument, "wrong downgrade target version format";
-    /// The target is not exactly one minor version lower.
+    /// The target of a downgrade is not exactly one minor version lower.
     InvalidDowngradeTargetVersion, InvalidArgument, "invalid downgrade target version";
     /// The cluster version is not known yet.
     ClusterVersionUnavailable, FailedPrecondition, "cluster version not found during downgrade";
@@ -175,7 +176,7 @@ table! {
     DowngradeInProcess, FailedPrecondition, "cluster has a downgrade job in progress";
     /// There is no downgrade to cancel.
     NoInflightDowngrade, FailedPrecondition, "no inflight downgrade job";
-    /// The caller gave up.
+    /// The caller canceled the request.
     Canceled, Cancelled, "request canceled";
     /// The caller's deadline passed.
     DeadlineExceeded, DeadlineExceeded, "context deadline exceeded";

@@ -1,7 +1,9 @@
-//! Makes a leader give way when another member would serve the cluster better: when this member is
+//! Transfers the leadership when another member would serve the cluster better: when this member is
 //! unfit to lead, or when most voters cannot connect to it.
 //!
-//! Invariant: a leader gives way only through a transfer, so it stays if no voter can take over.
+//! Invariant: a leader steps down only through a transfer, so it stays the leader if no voter can
+//! take over.
+//!
 //! Must not know: why a member is unfit.
 
 use std::sync::Arc;
@@ -14,7 +16,7 @@ use store::MemberId;
 use super::transfer::{active_voters, step_down_for};
 use crate::consensus::{Consensus, Core};
 
-/// The time between two attempts, in election timeouts: each attempt may hold writes back.
+/// The interval between two transfer attempts, in election timeouts. Each attempt may pause writes.
 const RETRY_ELECTIONS: u32 = 3;
 
 impl Consensus {
@@ -28,7 +30,7 @@ impl Consensus {
     }
 }
 
-/// Transfers the leadership whenever there is a reason to. Runs until the member stops.
+/// Transfers the leadership whenever this member should not lead. Runs until the member stops.
 pub(crate) async fn run(core: Arc<Core>) {
     tokio::select! {
         biased;
@@ -54,9 +56,10 @@ async fn give_way_when_needed(core: &Core) {
     }
 }
 
-/// Returns the reason, and the voters that could take over.
+/// Returns the reason to transfer the leadership, if there is one, and the voters that could take
+/// over.
 fn reason_to_give_way(core: &Core) -> Option<(&'static str, Vec<MemberId>)> {
-    // A leader whose log is stuck stays silent, and a transfer would send a heartbeat.
+    // A leader whose log disk hangs must stay silent, and a transfer would send a heartbeat.
     if !core.leadership().is_leader || core.log_disk_hangs.load(Ordering::Relaxed) {
         return None;
     }

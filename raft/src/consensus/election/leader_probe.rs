@@ -17,7 +17,8 @@ use crate::leadership::Leadership;
 use crate::leadership::links::{LANES, LinkState};
 use crate::peer::Lane;
 
-/// A link is broken once this many probes in a row have failed, over as many election timeouts.
+/// The number of consecutive failed probes, spanning as many election timeouts, after which the
+/// link to the leader counts as broken.
 const FAILURES_MIN: u32 = 2;
 
 /// Probes the leader while this member follows one. Runs until the member stops.
@@ -33,7 +34,8 @@ pub(crate) async fn run(core: Arc<Core>) {
 /// Probes each leader on the lane at `position` of [`LANES`].
 async fn probe_leaders(core: &Core, position: usize) {
     let (lane, election) = (LANES[position], core.config.timing.election());
-    // A probe waits behind forwarded writes. A lane on which those arrive in time is only busy.
+    // On the requests lane a probe waits behind forwarded writes, so it gets the request timeout: a
+    // lane that delivers them in time is busy, not broken.
     let timeout =
         if lane == Lane::Requests { core.config.timing.request_timeout() } else { election };
     let mut probed = Leadership::default();
@@ -74,7 +76,7 @@ async fn probe_leaders(core: &Core, position: usize) {
     }
 }
 
-/// Whether `member` responds on `lane` within `timeout`.
+/// Returns whether `member` responds on `lane` within `timeout`.
 async fn can_call(core: &Core, member: MemberId, lane: Lane, timeout: Duration) -> bool {
     let Some(peer) = core.peer(member, lane) else { return false };
     let request = peer::HelloRequest { header: Some(core.identity.header_to(member)) };
@@ -82,13 +84,13 @@ async fn can_call(core: &Core, member: MemberId, lane: Lane, timeout: Duration) 
     matches!(response, Ok(Ok(response)) if response.member_id == member.0)
 }
 
-/// Whether `member` responds on all [`LANES`] within an election timeout.
+/// Returns whether `member` responds on all [`LANES`] within an election timeout.
 async fn can_reach(core: &Core, member: MemberId) -> bool {
     let calls = LANES.map(|lane| can_call(core, member, lane, core.config.timing.election()));
     !futures::future::join_all(calls).await.contains(&false)
 }
 
-/// Whether this member is a voter, and a majority without `leader` responds to it.
+/// Returns whether this member is a voter and can reach a majority that does not include `leader`.
 async fn reaches_quorum_without(core: &Core, leader: MemberId) -> bool {
     let own = core.identity.member_id();
     let voters: Vec<MemberId> =

@@ -1,11 +1,12 @@
-//! Raft's clock, kept the way etcd keeps it: a leader beats at a fixed interval, whether or not the
-//! answers are back, and a voter campaigns after one to two election timeouts without a leader.
+//! Raft's timers, as in etcd: a leader sends heartbeats at a fixed interval, whether or not
+//! responses have arrived, and a voter campaigns after one to two election timeouts without a
+//! leader.
 //!
-//! openraft's own timers are off: they end the wait for a heartbeat's answer when the next beat is
-//! due, so members further apart than that would not keep a leader.
+//! openraft's own timers are disabled. They stop waiting for a heartbeat response when the next
+//! heartbeat is due, so members with a longer round trip could not keep a leader.
 //!
-//! Invariant: a campaign begins with a pre-vote: a member that cannot win does not raise the term.
-//! Must not know: how votes are counted.
+//! Invariant: a campaign starts with a pre-vote, so a member that cannot win does not raise the
+//! term. Must not know: how votes are counted.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -22,25 +23,27 @@ use crate::consensus::Core;
 use crate::log::LogBacklog;
 use crate::types::{RaftLogId, TypeConfig};
 
-/// In this many election timeouts, every fit voter campaigns twice. An unfit member does campaign
-/// afterwards, because it may be the only one with the newest entries.
+/// The number of extra election timeouts that a member unfit to lead waits before it campaigns,
+/// during which every fit voter campaigns twice. The unfit member still campaigns afterwards,
+/// because it may be the only one with the newest entries.
 const UNFIT_DELAY_ELECTIONS: u32 = 4;
 
-/// Sends heartbeats while this member leads. One task runs it, until the member stops.
+/// Sends heartbeats while this member is the leader. Runs as a single task until the member stops.
 ///
-/// A leader whose log disk hangs takes no more writes. It sends no heartbeats either, so that the
-/// others elect a leader that can.
+/// A leader whose log disk hangs cannot accept writes. It also stops sending heartbeats, so that
+/// the other members elect a leader that can.
 pub(crate) async fn beat(core: Arc<Core>) {
     let mut disk = DiskWatch::new(&core.config);
     let mut ticks = tokio::time::interval(Duration::from_millis(core.config.timing.heartbeat_ms));
     ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
-    // Changes with the leader, the term and the members, not with each entry.
+    // The server metrics change only with the leader, the term or the membership, not with every
+    // entry.
     let mut role = core.raft.server_metrics();
     loop {
         tokio::select! {
             biased;
             () = core.stopped() => return,
-            // A new leader makes itself known at once.
+            // A newly elected leader sends a heartbeat immediately.
             changed = role.changed() => if changed.is_err() { return },
             _ = ticks.tick() => {}
         }
@@ -57,7 +60,7 @@ pub(crate) async fn beat(core: Arc<Core>) {
 struct DiskWatch {
     patience: Duration,
     unsynced_bytes_max: usize,
-    /// The newest count of syncs, and when it was seen first.
+    /// The latest sync count, and the time at which that count was first seen.
     syncs: (u64, Instant),
     hangs: bool,
 }
@@ -72,7 +75,8 @@ impl DiskWatch {
         }
     }
 
-    /// Whether as much as may wait for the disk has waited for an election timeout, without a sync.
+    /// Returns whether the log's write backlog has been full for an election timeout without any
+    /// sync completing.
     fn hangs(&mut self, backlog: &LogBacklog) -> bool {
         let is_full = backlog.bytes() >= self.unsynced_bytes_max;
         if !is_full || self.syncs.0 != backlog.syncs() {
@@ -90,7 +94,8 @@ impl DiskWatch {
     }
 }
 
-/// Seeks election when no leader was heard for too long. One task runs it, until the member stops.
+/// Starts an election when no leader has been heard from for too long. Runs as a single task until
+/// the member stops.
 pub(crate) async fn campaign(core: Arc<Core>) {
     let own = core.identity.member_id().0;
     let mut waits = ElectionWaits::new(core.config.timing, core.config.seed);
@@ -107,7 +112,8 @@ pub(crate) async fn campaign(core: Arc<Core>) {
         });
         let Ok((silence, role, voted_for)) = state.await else { return };
         if silence < wait + unfit_delay(&core) {
-            // The short first wait ends when a leader is heard or a candidate gets the vote.
+            // The shortened first election timeout no longer applies once this member hears from a
+            // leader or votes for another candidate.
             if is_first_wait && voted_for != own {
                 (wait, is_first_wait) = (waits.next(), false);
             }
@@ -127,10 +133,11 @@ pub(crate) async fn campaign(core: Arc<Core>) {
     }
 }
 
-/// Whether this member rejects a rival's pre-vote in favour of its own, which is on its way.
+/// Returns whether this member should reject a rival's pre-vote because its own pre-vote is in
+/// flight.
 ///
 /// Two members that grant each other's pre-votes split the vote and wait for another timeout. So if
-/// their logs are equal, only the one with the higher id goes on.
+/// their logs are equal, only the member with the higher ID proceeds.
 pub(crate) fn wins_tie(
     core: &Core,
     own_log: Option<RaftLogId>,
@@ -148,13 +155,13 @@ fn unfit_delay(core: &Core) -> Duration {
     if is_unfit { UNFIT_DELAY_ELECTIONS * core.config.timing.election() } else { Duration::ZERO }
 }
 
-/// How long ago a leader was heard, or a vote was given.
+/// Returns the time since this member last heard from a leader or granted a vote.
 fn silence(state: &RaftState<TypeConfig>) -> Duration {
     state.vote_last_modified().map_or(Duration::MAX, |at| at.elapsed())
 }
 
-/// How long a voter waits for a leader before each campaign: one to two election timeouts, drawn
-/// again each time, so that two voters seldom campaign together.
+/// Generates the randomized election timeouts of a voter. Each is between one and two times the
+/// configured timeout, so that two voters rarely campaign at once.
 struct ElectionWaits {
     timing: Timing,
     dice: StdRng,
@@ -165,8 +172,9 @@ impl ElectionWaits {
         Self { timing, dice: StdRng::seed_from_u64(seed) }
     }
 
-    /// The wait of a member that has just started: one heartbeat instead of the election timeout,
-    /// since a leader is heard within that, and a cluster without one should not stand still.
+    /// Returns the shortened timeout for a member that has just started. It is based on one
+    /// heartbeat interval instead of the election timeout, because an existing leader is heard
+    /// within that time, and a cluster without a leader should elect one quickly.
     ///
     /// *Source*: etcd, `--initial-election-tick-advance`.
     fn first(&mut self) -> Duration {

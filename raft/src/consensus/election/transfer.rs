@@ -1,13 +1,14 @@
 //! Leadership transfer, as in section 3.10 of Ongaro's dissertation.
 //!
-//! The leader waits until the target has responded and caught up, holds new writes back until the
-//! target has the whole log, and then asks it to campaign. openraft's own transfer is not used,
-//! because it cannot be given up: the leader would serve nothing until another one is elected.
+//! The leader waits until the target has responded and caught up, pauses new writes until the
+//! target has the whole log, and then requests that it campaign. openraft's own transfer is not
+//! used, because it cannot be aborted: the leader would serve nothing until another leader is
+//! elected.
 //!
-//! Invariants: a dead or lagging target is never asked to campaign, so the leader keeps its term;
-//! reads and heartbeats go on throughout; a leader that has asked a member to campaign does not
-//! trust its lease again in that term, because the request may arrive at any later time.
-//! Must not know: why the leadership moves.
+//! Invariants: a dead or lagging target is never requested to campaign, so the leader keeps its
+//! term; reads and heartbeats continue throughout; a leader that has requested a campaign does not
+//! trust its lease again in that term, because the request may arrive at any later time. Must not
+//! know: why the leadership moves.
 
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
@@ -26,17 +27,18 @@ use crate::limits;
 use crate::peer::{Lane, convert};
 use crate::types::{CoreMetrics, RaftLogId, TypeConfig};
 
-/// The transfers of one member.
+/// The state of the leadership transfers that this member initiates.
 #[derive(Default)]
 pub(crate) struct Transfers {
-    /// Held while a transfer runs.
+    /// The lock that is held while a leadership transfer runs.
     running: tokio::sync::Mutex<()>,
     /// The newest term in which this member asked another member to campaign.
     requested_in_term: AtomicU64,
 }
 
 impl Transfers {
-    /// Whether a member may be elected although the lease of the leader of `term` is valid.
+    /// Returns whether another member may be elected even though the lease of the leader of `term`
+    /// is still valid.
     pub(crate) fn may_override_lease(&self, term: u64) -> bool {
         self.requested_in_term.load(Ordering::SeqCst) >= term
     }
@@ -123,8 +125,8 @@ pub(crate) async fn step_down_for(
     Err(TransferError::Unhealthy)
 }
 
-/// Waits for a candidate that responds to a new heartbeat and has the log as it is now. Writes go
-/// on meanwhile.
+/// Waits for a candidate that responds to a new heartbeat and has replicated the leader's current
+/// log. Writes continue in the meantime.
 async fn first_ready(
     core: &Core,
     term: u64,
@@ -152,7 +154,7 @@ async fn first_ready(
 /// *Errors*: [`TransferError::Unhealthy`] if the target certainly does not campaign.
 async fn request_campaign(core: &Core, term: u64, target: MemberId) -> Result<(), TransferError> {
     let pause_max = core.config.timing.election().max(limits::TRANSFER_PAUSE_MIN);
-    // A membership change appends an entry without the batcher.
+    // Block membership changes too, because they append entries without going through the batcher.
     let _no_changes =
         timeout(pause_max, core.changing.lock()).await.map_err(|_| TransferError::TimedOut)?;
     let pause = core.batcher.pause();
@@ -199,9 +201,9 @@ fn matched(metrics: &CoreMetrics, member: MemberId) -> Option<RaftLogId> {
     *metrics.replication.as_ref()?.get(&member.0)?
 }
 
-/// Calls `check` with each report of the core until it returns a value.
+/// Calls `check` on each Raft metrics update until it returns a value.
 ///
-/// *Errors*: this member no longer leads in `term`, or has stopped.
+/// *Errors*: this member is no longer the leader in `term`, or has stopped.
 async fn while_leading<T>(
     core: &Core,
     term: u64,

@@ -1,10 +1,9 @@
-//! Membership changes: one step at a time, each a single entry.
+//! Applies membership changes one at a time, each as a single log entry.
 //!
-//! Invariants: one voter more or less per entry, and only on top of a committed membership and a
-//! committed entry of the leader's own term; a voter that is added waits for its vote until it has
-//! caught up (`pending_voters`); ids are never used twice (the caller makes them with
-//! `added_member_id`).
-//! Must not know: names and client URLs, which are a command of the store.
+//! Invariants: an entry adds or removes at most one voter, and is written only after the previous
+//! membership and an entry of the leader's own term are committed; an added voter cannot vote until
+//! it has caught up (`pending_voters`); member IDs are never reused (the caller generates them with
+//! `added_member_id`). Must not know: member names and client URLs, which a store command sets.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -25,57 +24,58 @@ use crate::errors::MembershipError;
 use crate::types::membership::PENDING_VOTERS_VERSION;
 use crate::types::{Payload, PeerNode, RaftLogId, TypeConfig, to_store};
 
-/// One step of the membership.
+/// A single membership change.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum MemberChange {
-    /// A voter. The leader gives it its vote as soon as it runs and has caught up.
+    /// Adds a voter. The leader lets the member vote once it is running and has caught up.
     AddVoter {
-        /// Its id, never used before.
+        /// The new member's ID, which must never have been used before.
         id: MemberId,
-        /// Where its peers reach it.
+        /// The URLs at which peers reach the new member.
         peer_urls: Vec<String>,
     },
-    /// A member that only receives the log.
+    /// Adds a learner, which receives the log but does not vote.
     AddLearner {
-        /// Its id, never used before.
+        /// The new member's ID, which must never have been used before.
         id: MemberId,
-        /// Where its peers reach it.
+        /// The URLs at which peers reach the new member.
         peer_urls: Vec<String>,
     },
-    /// A learner that caught up votes from now on.
+    /// Promotes a learner that has caught up to a voter.
     Promote {
-        /// The learner.
+        /// The ID of the learner to promote.
         id: MemberId,
     },
-    /// A pending voter that caught up votes from now on.
+    /// Lets a pending voter that has caught up start voting.
     GiveVote {
-        /// The pending voter.
+        /// The ID of the pending voter.
         id: MemberId,
     },
-    /// A member leaves for ever.
+    /// Removes a member permanently.
     Remove {
-        /// The member.
+        /// The ID of the member to remove.
         id: MemberId,
     },
-    /// A member is reached elsewhere.
+    /// Changes a member's peer URLs.
     UpdatePeerUrls {
-        /// The member.
+        /// The ID of the member to update.
         id: MemberId,
-        /// Where its peers reach it.
+        /// The member's new peer URLs.
         peer_urls: Vec<String>,
     },
 }
 
 impl Consensus {
-    /// Makes one change, on the leader, after those that were asked for before. Returns when it is
-    /// committed and applied here, and where.
+    /// Performs one membership change on the leader, after any changes requested earlier. Returns
+    /// the change's log ID once it is committed and applied locally.
     ///
-    /// *Errors*: [`MembershipError`]; only `TimedOut` leaves the outcome open.
+    /// *Errors*: [`MembershipError`]; only `TimedOut` leaves the outcome unknown.
     pub async fn change_members(&self, change: MemberChange) -> Result<LogId, MembershipError> {
         let deadline = Instant::now() + self.core.config.timing.request_timeout();
         let changing = tokio::time::timeout_at(deadline, self.core.changing.lock()).await;
         let _one = changing.map_err(|_| MembershipError::Busy)?;
-        // Right after an election, no follower has answered the new leader yet.
+        // Retry for one leader lease, because right after an election no follower has responded to
+        // the new leader yet.
         let patience = Instant::now() + self.core.config.timing.lease();
         loop {
             let refusal = match self.plan(&change).await {
@@ -98,9 +98,10 @@ impl Consensus {
         }
     }
 
-    /// Says whether [`Consensus::change_members`] would be refused now.
+    /// Checks whether [`Consensus::change_members`] would currently accept the change, without
+    /// applying it.
     ///
-    /// *Errors*: [`MembershipError`]; nothing was changed.
+    /// *Errors*: the [`MembershipError`] that the change would be rejected with.
     pub async fn check_change(&self, change: &MemberChange) -> Result<(), MembershipError> {
         self.plan(change).await.map(drop)
     }
@@ -139,7 +140,7 @@ impl Consensus {
         })
     }
 
-    /// Waits for news of the core, but not longer than a heartbeat.
+    /// Waits for the next metrics update from the Raft core, for at most one heartbeat interval.
     async fn wait_for_report(&self) {
         let interval = Duration::from_millis(self.core.config.timing.heartbeat_ms);
         let mut metrics = self.core.metrics.clone();
@@ -148,7 +149,8 @@ impl Consensus {
         drop(tokio::time::timeout(interval, metrics.changed()).await);
     }
 
-    /// Ends a change: what is asked after it sees it.
+    /// Completes a committed change by waiting until the Raft metrics show it, so that later
+    /// requests see the new membership.
     async fn changed(&self, change: &MemberChange, written: &ChangeResponse) -> LogId {
         if let MemberChange::UpdatePeerUrls { id, peer_urls } = change {
             self.core.addresses.set(id.0, peer_urls);
@@ -188,7 +190,7 @@ impl Consensus {
 
 type ChangeResponse = ClientWriteResponse<TypeConfig>;
 
-/// What is written to the log for a change.
+/// The log entry to write for a membership change.
 enum MembershipEntry {
     /// New addresses for a member; the voters stay the same.
     Node(u64, PeerNode),

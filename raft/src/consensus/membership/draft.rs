@@ -1,8 +1,7 @@
-//! The next membership, worked out from the present one and a change.
+//! Computes the next membership from the current membership and a change.
 //!
-//! Invariants: at most one voter more or less than now; a voter that is added has no vote yet. The
-//! refusals come in etcd's order.
-//! Must not know: the log, who asked for the change.
+//! Invariants: the number of voters changes by at most one; a newly added voter cannot vote yet.
+//! Checks run in the same order as in etcd. Must not know: the log, or who requested the change.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -14,22 +13,22 @@ use crate::errors::MembershipError;
 use crate::types::membership::is_pending;
 use crate::types::{CoreMetrics, Membership, PeerNode, RaftLogId};
 
-/// Part of the leader's log that a learner must have before it votes, in percent.
+/// The percentage of the leader's log that a learner must have before it can be promoted.
 ///
-/// *Source*: etcd, the rule for promoting a learner.
+/// *Source*: etcd's rule for promoting a learner.
 const LEARNER_READY_PERCENT: u64 = 90;
 
-/// A membership in the making.
+/// A membership that is being edited.
 pub(crate) struct MembershipDraft {
     /// The voting members.
     voters: BTreeSet<u64>,
     nodes: BTreeMap<u64, PeerNode>,
-    /// The voters as clients see them: also those that have no vote yet.
+    /// The voters as clients see them, including pending voters that cannot vote yet.
     listed_voters: BTreeSet<u64>,
 }
 
 impl MembershipDraft {
-    /// Begins with the present membership.
+    /// Creates a draft from the current membership.
     pub(crate) fn of(metrics: &CoreMetrics) -> Self {
         let membership = metrics.membership_config.membership();
         let voters: BTreeSet<u64> = membership.voter_ids().collect();
@@ -40,7 +39,7 @@ impl MembershipDraft {
         Self { voters, nodes, listed_voters }
     }
 
-    /// Adds a learner, or a voter that has no vote yet.
+    /// Adds a learner, or a pending voter that cannot vote yet.
     pub(crate) fn add(
         &mut self,
         reach: &VoterReach<'_>,
@@ -62,11 +61,12 @@ impl MembershipDraft {
         Ok(())
     }
 
-    /// Gives a member that was just added its vote at once, for a cluster with members of a release
-    /// that knows no pending voters.
+    /// Makes a newly added member a full voter immediately. Used when the cluster has members whose
+    /// release does not support pending voters.
     ///
-    /// It cannot answer yet, and its own vote counts for the entry that adds it: unless the others
-    /// decide without it, nothing could be written any more, not even its removal.
+    /// The new member cannot respond yet, but already counts towards the quorum for the entry that
+    /// adds it. The other voters must form a quorum on their own, or nothing could be committed any
+    /// more, not even the member's removal.
     pub(crate) fn let_vote_at_once(
         &mut self,
         id: MemberId,
@@ -84,9 +84,9 @@ impl MembershipDraft {
         }
     }
 
-    /// Makes a learner a voter.
+    /// Promotes a learner to a voter.
     ///
-    /// Compat: how far the member is comes before whether it is a learner.
+    /// Compat: as in etcd, the member's progress is checked before checking that it is a learner.
     pub(crate) fn promote(
         &mut self,
         reach: &VoterReach<'_>,
@@ -103,7 +103,8 @@ impl MembershipDraft {
         reach.check_deciding(&self.voters)
     }
 
-    /// Gives a pending voter its vote, unless the voters could then not decide.
+    /// Makes a pending voter a full voter, unless the resulting voters would lack a reachable
+    /// quorum.
     pub(crate) fn give_vote(
         &mut self,
         reach: &VoterReach<'_>,
@@ -115,7 +116,7 @@ impl MembershipDraft {
         if reach.can_decide(&self.voters) { Ok(()) } else { Err(MembershipError::OutOfReach) }
     }
 
-    /// Removes a member. One without a vote, also a pending voter, may always go.
+    /// Removes a member. A learner or a pending voter can always be removed.
     pub(crate) fn remove(
         &mut self,
         reach: &VoterReach<'_>,
@@ -134,7 +135,7 @@ impl MembershipDraft {
         reach.check_deciding(&self.voters)
     }
 
-    /// The node of a member that is reached elsewhere from now on.
+    /// Returns the member's node with its peer URLs replaced by `peer_urls`.
     pub(crate) fn moved(
         &self,
         id: MemberId,
@@ -145,13 +146,13 @@ impl MembershipDraft {
         Ok(PeerNode { peer_urls: peer_urls.to_vec(), ..node.clone() })
     }
 
-    /// The finished membership.
+    /// Returns the finished membership.
     pub(crate) fn finish(self) -> Result<Membership, MembershipError> {
         Membership::new(vec![self.voters], self.nodes)
             .map_err(|_| MembershipError::NotEnoughStarted)
     }
 
-    /// No two members share a peer URL.
+    /// Rejects peer URLs that another member already uses.
     fn check_peer_urls(&self, id: MemberId, peer_urls: &[String]) -> Result<(), MembershipError> {
         let mut others = self.nodes.iter().filter(|(other, _)| **other != id.0);
         let taken =

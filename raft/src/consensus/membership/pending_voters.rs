@@ -1,12 +1,11 @@
-//! Gives voters that were added their vote: the leader does it by itself.
+//! The leader's background task that promotes pending voters to full voters.
 //!
-//! A voter that has not started, or lacks a part of the log, would be counted by every decision and
-//! could help with none. So it is added without a vote, and gets it in a second entry.
+//! A voter that has not started, or lacks part of the log, would raise the quorum without helping
+//! to reach it. It is therefore added without a vote, and promoted by a second entry.
 //!
-//! Invariants: a member that gets its vote answers, and got all that was written while it caught up
-//! within a lease; the voters can decide afterwards. What is needed to go on after a change of the
-//! leader is in the membership.
-//! Must not know: who added a member.
+//! Invariants: a promoted member is reachable and completed its last catch-up round within one
+//! leader lease; the voters still have a reachable quorum afterwards. The membership holds all the
+//! state that a new leader needs to continue. Must not know: who added a member.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -23,7 +22,8 @@ use crate::leadership::was_heard;
 use crate::types::membership::is_pending;
 use crate::types::{CoreMetrics, RaftLogId};
 
-/// Looks after the pending voters while this member leads. Ends with the member.
+/// Promotes pending voters that have caught up, while this member is the leader. Runs until the
+/// member stops.
 pub(crate) async fn give_votes(core: Arc<Core>) {
     let lease = core.config.timing.lease();
     let mut ticks = tokio::time::interval(Duration::from_millis(core.config.timing.heartbeat_ms));
@@ -46,10 +46,11 @@ pub(crate) async fn give_votes(core: Arc<Core>) {
     }
 }
 
-/// How the pending voters catch up, in rounds. *Source*: Ongaro's dissertation on Raft, 4.2.1.
+/// Tracks the catch-up rounds of the pending voters. *Source*: Ongaro's dissertation on Raft,
+/// 4.2.1.
 ///
-/// A round ends when the member has what the leader had when it began. Each is shorter than the one
-/// before as long as the member is faster than the clients write.
+/// A round ends when the member has all entries that the leader had at the start of the round.
+/// Rounds get shorter as long as the member replicates faster than clients write.
 #[derive(Default)]
 struct CatchUpRounds(BTreeMap<u64, CatchUpRound>);
 
@@ -59,7 +60,8 @@ struct CatchUpRound {
 }
 
 impl CatchUpRounds {
-    /// A member whose newest round took no longer than a lease.
+    /// Advances the catch-up rounds, and returns a pending voter whose latest round took no longer
+    /// than one lease.
     fn look(&mut self, metrics: &CoreMetrics, lease: Duration) -> Option<u64> {
         let replication =
             metrics.replication.as_ref().filter(|_| metrics.state == ServerState::Leader);

@@ -1,8 +1,9 @@
-//! How a member learns that it was removed: the leader sends it nothing any more, so it asks.
+//! Detects that this member was removed from the cluster. The leader stops sending to a removed
+//! member, so the member has to query its peers.
 //!
-//! Invariant: only a proven leader's report of the committed members counts. The local state proves
-//! nothing: a snapshot may be older than the entry that added this member.
-//! Must not know: what is done about it.
+//! Invariant: only the committed membership reported by a confirmed leader counts. The local state
+//! proves nothing, because a snapshot may be older than the entry that added this member. Must not
+//! know: how the removal is handled.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -22,13 +23,13 @@ use crate::peer::{Lane, PeerAddress};
 /// The timeout for a peer to report its identity and members.
 const ANSWER_MAX: Duration = Duration::from_secs(1);
 
-/// After so many missing heartbeats a member asks whether it was removed.
+/// The number of missed heartbeats after which a member checks whether it was removed.
 const MISSING_HEARTBEATS: u32 = 3;
 
-/// A member in doubt asks so many times in an election timeout.
+/// The number of removal checks per election timeout while a member suspects that it was removed.
 const QUESTIONS_PER_ELECTION: u64 = 4;
 
-/// What is known about this member's removal.
+/// Tracks whether this member is known to have been removed.
 pub(crate) struct Removal {
     known: watch::Sender<bool>,
     look: Notify,
@@ -41,14 +42,15 @@ impl Default for Removal {
 }
 
 impl Removal {
-    /// There is reason to ask now.
+    /// Triggers an immediate check of whether this member was removed.
     pub(crate) fn look_now(&self) {
         self.look.notify_one();
     }
 }
 
 impl Consensus {
-    /// Resolves when this member is known to have been removed from the cluster, which is for ever.
+    /// Resolves once this member is known to have been removed from the cluster. Removal is
+    /// permanent.
     pub async fn removed(&self) {
         let mut known = self.core.removal.known.subscribe();
         if known.wait_for(|removed| *removed).await.is_err() {
@@ -57,8 +59,8 @@ impl Consensus {
     }
 }
 
-/// Asks the peers while this member hears of no leader, or does not find itself among the members.
-/// Ends with the member, or when it was removed.
+/// Queries the peers while this member hears from no leader or is missing from its own membership.
+/// Runs until the member stops or is found to be removed.
 pub(crate) async fn watch_for_removal(core: Arc<Core>) {
     let interval_ms = core.config.timing.election_ms.div_ceil(QUESTIONS_PER_ELECTION).max(1);
     let mut ticks = tokio::time::interval(Duration::from_millis(interval_ms));
@@ -100,7 +102,8 @@ async fn is_removed(core: &Core) -> bool {
         let question = HelloRequest { header: Some(header.clone()) };
         async move { tokio::time::timeout(ANSWER_MAX, peer.hello(question)).await.ok()?.ok() }
     });
-    // One answer is enough: a dead peer must not hold it up.
+    // The first response that proves the removal is enough, so a dead peer does not delay the
+    // result.
     let mut answers: FuturesUnordered<_> = questions.collect();
     while let Some(answer) = answers.next().await {
         if answer.is_some_and(|answer| is_without(&answer, cluster, own)) {
@@ -115,7 +118,7 @@ fn is_without(answer: &HelloResponse, cluster: u64, own: MemberId) -> bool {
     proven && answer.members.iter().all(|member| member.member_id != own.0)
 }
 
-/// The peers' addresses, from the newest membership and the configuration.
+/// Returns the peers' URLs from the newest membership and from the configuration.
 fn peers(core: &Core, own: MemberId) -> BTreeSet<Vec<String>> {
     let metrics = core.metrics.borrow_watched();
     let nodes = metrics.membership_config.nodes().filter(|(id, _)| **id != own.0);

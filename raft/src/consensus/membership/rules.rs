@@ -1,11 +1,11 @@
-//! etcd's strict checks before a membership change.
+//! etcd's strict reconfiguration checks, which run before a membership change.
 //!
-//! A voter *answers* when it acknowledged this leader within the lease. It is *settled* when it has
-//! also known a leader for five seconds: what just started may just as well go again.
+//! A voter is *reachable* if it acknowledged this leader within the lease. It is *settled* if it
+//! has also known a leader for five seconds, because a member that has just started may fail again.
 //!
 //! Invariant: two sets of voters are checked. Clients see pending voters as voters, so etcd's rules
-//! count them; enough of the actual voters must also be reachable.
-//! Must not know: how a change is written.
+//! count them; enough of the actual voters must also be reachable. Must not know: how a change is
+//! written.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -16,7 +16,8 @@ use crate::errors::MembershipError;
 use crate::leadership::was_heard;
 use crate::types::CoreMetrics;
 
-/// How long a voter has been connected when it counts. *Source*: etcd's `HealthInterval`.
+/// How long a voter must have been connected to count as healthy. *Source*: etcd's
+/// `HealthInterval`.
 const SETTLED_AFTER: Duration = Duration::from_secs(5);
 
 /// The leader's view of the voters.
@@ -27,7 +28,7 @@ pub(crate) struct VoterReach<'a> {
     pub(crate) lease: Duration,
 }
 
-/// How many voters a decision takes.
+/// Returns the number of voters that form a majority.
 fn quorum(voters: usize) -> usize {
     voters / 2 + 1
 }
@@ -42,7 +43,8 @@ impl VoterReach<'_> {
         voter == self.metrics.id || (self.answers(voter) && connected())
     }
 
-    /// Refuses unless `needed` of the voters are settled, `leaving` of them not counted.
+    /// Rejects the change unless at least `needed` voters are reachable and have been connected
+    /// long enough, after subtracting the `leaving` voters.
     fn check_settled(
         &self,
         voters: &BTreeSet<u64>,
@@ -61,9 +63,10 @@ impl VoterReach<'_> {
         }
     }
 
-    /// One member more, counted as a voter that does not answer. A sole voter may always add one.
+    /// Checks that a quorum remains after adding a member, which is counted as an unreachable
+    /// voter. A single-voter cluster can always add a member.
     ///
-    /// Compat: etcd counts a learner like a voter here.
+    /// Compat: etcd counts a new learner like a voter here.
     pub(crate) fn check_added(&self, listed_voters: &BTreeSet<u64>) -> Result<(), MembershipError> {
         match listed_voters.len() {
             1 => Ok(()),
@@ -71,7 +74,8 @@ impl VoterReach<'_> {
         }
     }
 
-    /// A voter that does not answer may always go, and so may a member without a vote.
+    /// Checks that a quorum remains after removing a member. An unreachable voter or a non-voting
+    /// member can always be removed.
     pub(crate) fn check_removed(
         &self,
         listed_voters: &BTreeSet<u64>,
@@ -83,7 +87,7 @@ impl VoterReach<'_> {
         self.check_settled(listed_voters, 1, quorum(listed_voters.len() - 1))
     }
 
-    /// The members that will have a vote can decide now.
+    /// Checks, in strict mode, that a quorum of the future voters is currently reachable.
     pub(crate) fn check_deciding(&self, voters: &BTreeSet<u64>) -> Result<(), MembershipError> {
         if !self.rules.strict || self.can_decide(voters) {
             Ok(())
@@ -92,13 +96,13 @@ impl VoterReach<'_> {
         }
     }
 
-    /// Whether enough of these voters answer for a decision.
+    /// Returns whether a quorum of `voters` is reachable.
     pub(crate) fn can_decide(&self, voters: &BTreeSet<u64>) -> bool {
         can_decide(self.metrics, voters, self.lease)
     }
 }
 
-/// Whether enough of these voters answer the leader for a decision.
+/// Returns whether the leader can reach a quorum of `voters`.
 pub(crate) fn can_decide(metrics: &CoreMetrics, voters: &BTreeSet<u64>, lease: Duration) -> bool {
     let answering = voters.iter().filter(|voter| answers(metrics, **voter, lease)).count();
     answering >= quorum(voters.len())

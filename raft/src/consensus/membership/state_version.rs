@@ -1,8 +1,8 @@
-//! Raises the version of the state machine once every member can apply it.
+//! Raises the state machine version once every member supports it.
 //!
-//! Invariant: it is raised only when something needs it, so that a cluster that does not can go
-//! back to the release before.
-//! Must not know: what a version brings.
+//! Invariant: the version is raised only when a feature needs it, so that a cluster that does not
+//! use the feature can still be downgraded to the previous release. Must not know: which features a
+//! version adds.
 
 use openraft::async_runtime::WatchReceiver as _;
 use proto::log::{Command, StateMachineVersion, command};
@@ -12,10 +12,11 @@ use crate::consensus::Consensus;
 use crate::errors::MembershipError;
 
 impl Consensus {
-    /// Whether the state machine has at least `version`, which it is raised to if all members that
-    /// have ever run say that they can apply it. Only the leader hears from all of them.
+    /// Returns whether the state machine has at least `version`. Raises the version first if all
+    /// members that have ever run report support for it. Only the leader hears from all members.
     ///
-    /// *Errors*: `Busy`: all can apply it, but the log did not take the command. A retry helps.
+    /// *Errors*: `Busy` if all members support the version but the proposal failed. The caller can
+    /// retry.
     pub(crate) async fn has_state_machine_version(
         &self,
         version: u32,
@@ -39,7 +40,8 @@ impl Consensus {
         }
     }
 
-    /// The other members that answered this leader, or have said their name at some time.
+    /// Returns the other members that have ever run: they responded to this leader or published
+    /// their name.
     fn others_that_ran(&self) -> Vec<u64> {
         let said = self.core.reader.members();
         let metrics = self.core.metrics.borrow_watched();

@@ -1,8 +1,8 @@
 //! Queries the other members before the leader changes the membership.
 //!
-//! Invariant: only members that answered within the lease are asked, so that a dead one delays
-//! nothing; who is not asked or does not answer has no entry.
-//! Must not know: what the answers are used for.
+//! Invariant: only members that responded within the leader lease are queried, so a dead member
+//! causes no delay. A member that is not queried or does not respond has no entry. Must not know:
+//! how the responses are used.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -16,12 +16,12 @@ use crate::consensus::Core;
 use crate::leadership::was_heard;
 use crate::peer::Lane;
 
-/// The answers, by member.
+/// The `Hello` responses of the other members, by member ID.
 #[derive(Default)]
 pub(crate) struct MemberSurvey(BTreeMap<u64, HelloResponse>);
 
 impl MemberSurvey {
-    /// Asks every other member that this leader heard of lately.
+    /// Queries every other member that this leader has heard from recently.
     pub(crate) async fn take(core: &Core) -> Self {
         let lease = core.config.timing.lease();
         let questions = heard(core, lease).into_iter().filter_map(|member| {
@@ -35,16 +35,17 @@ impl MemberSurvey {
         Self(join_all(questions).await.into_iter().flatten().collect())
     }
 
-    /// Whether a member has known a leader for at least `time`.
+    /// Returns whether `member` has known a leader for at least `time`.
     ///
-    /// Compat: a member of the first release does not say it; that it answers must do.
+    /// Compat: members running the first release do not report this duration, so any response from
+    /// them counts.
     pub(crate) fn is_connected_for(&self, member: u64, time: Duration) -> bool {
         let answer = self.0.get(&member);
         let reported = answer.map(|answer| answer.connected_ms.map(Duration::from_millis));
         reported.is_some_and(|connected| connected.is_none_or(|connected| connected >= time))
     }
 
-    /// Whether a member says that it can apply this version of the state machine.
+    /// Returns whether `member` reports support for this state machine version.
     pub(crate) fn can_apply(&self, member: u64, state_machine_version: u32) -> bool {
         let answer = self.0.get(&member);
         answer.is_some_and(|answer| answer.state_machine_version_max >= state_machine_version)

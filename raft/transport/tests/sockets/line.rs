@@ -1,5 +1,5 @@
-//! A narrow line to a member: a TCP proxy that lets so many bytes a second through to it, and
-//! everything back. What comes faster waits in its buffer, as in a router's.
+//! Simulates a slow link to a member with a TCP proxy that limits the inbound bandwidth and leaves
+//! the return direction unlimited. Excess data is buffered, as in a router.
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -10,14 +10,14 @@ use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::{mpsc, watch};
 
-/// See the module's page. Ends when dropped.
+/// A bandwidth-limiting TCP proxy in front of a member. Dropping it closes the proxied connections.
 pub(crate) struct PeerProxy {
     brought: Arc<AtomicU64>,
     cuts: watch::Sender<u64>,
 }
 
 impl PeerProxy {
-    /// Brings what comes to `listener` on to `to`.
+    /// Starts forwarding connections from `listener` to `to`, limited to `bytes_per_s`.
     pub(crate) fn open(listener: TcpListener, to: SocketAddr, bytes_per_s: u64) -> Self {
         let line = Self { brought: Arc::default(), cuts: watch::Sender::new(0) };
         let (brought, cuts) = (Arc::clone(&line.brought), line.cuts.subscribe());
@@ -41,18 +41,18 @@ impl PeerProxy {
         line
     }
 
-    /// Breaks all connections; new ones get through.
+    /// Closes all current connections. New connections are still forwarded.
     pub(crate) fn cut(&self) {
         self.cuts.send_modify(|cuts| *cuts += 1);
     }
 
-    /// Bytes that came through to the member.
+    /// Returns the number of bytes forwarded to the member.
     pub(crate) fn brought(&self) -> u64 {
         self.brought.load(Ordering::Relaxed)
     }
 }
 
-/// Pieces that wait in the line: 4 MiB.
+/// The number of chunks that the proxy buffers, 4 MiB in total.
 const BUFFERED_PIECES: usize = 256;
 const PIECE_BYTES: usize = 16 << 10;
 

@@ -1,4 +1,4 @@
-//! Members over real sockets and threads: the production runtime in one process.
+//! Tests of in-process members that use real sockets and threads, as in production.
 
 mod line;
 mod members;

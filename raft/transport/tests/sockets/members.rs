@@ -1,4 +1,4 @@
-//! Members with memory for disks, each on a thread of its own as in production.
+//! Starts test members with in-memory storage, each on its own thread as in production.
 
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -23,7 +23,7 @@ impl Publisher for Nobody {
     fn installed(&self, _revision: Revision) {}
 }
 
-/// What outlives a member's process.
+/// The storage of a test member, which survives a restart, and its limits.
 #[derive(Clone)]
 pub(crate) struct MemberDisk {
     pub(crate) engines: MemoryEngines,
@@ -60,7 +60,7 @@ pub(crate) fn cluster_of(listeners: &[TcpListener]) -> Vec<InitialMember> {
     listeners.iter().enumerate().map(member).collect()
 }
 
-/// Starts a member that listens there, whatever the cluster believes.
+/// Starts a member on `listener`, which may differ from the address listed for it in `cluster`.
 pub(crate) async fn start(
     number: usize,
     cluster: &[InitialMember],
@@ -99,7 +99,7 @@ pub(crate) async fn start(
     (consensus, reader)
 }
 
-/// Three members on these disks.
+/// Starts a three-member cluster on the given disks.
 pub(crate) async fn started(disks: &[MemberDisk; 3]) -> Vec<(Consensus, Reader)> {
     let listeners = listeners(3).await;
     let cluster = cluster_of(&listeners);
@@ -110,13 +110,13 @@ pub(crate) async fn started(disks: &[MemberDisk; 3]) -> Vec<(Consensus, Reader)>
     members
 }
 
-/// Which of them leads, once one does.
+/// Waits for a leader and returns its index in `members`.
 pub(crate) async fn leader(members: &[(Consensus, Reader)]) -> usize {
     let leads = |member: &(Consensus, Reader)| member.0.leadership().is_leader;
     eventually("a leader", || members.iter().position(leads)).await
 }
 
-/// Polls until there is something, for a minute.
+/// Polls until `poll` returns a value, for at most one minute.
 pub(crate) async fn eventually<T>(what: &str, mut poll: impl FnMut() -> Option<T>) -> T {
     let deadline = Instant::now() + Duration::from_secs(60);
     loop {

@@ -1,4 +1,4 @@
-//! Slow lines and slow disks, in real time.
+//! Tests with slow network links and slow disks, in real time.
 
 use std::io;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
@@ -11,7 +11,7 @@ use raft::log::{LogFile, LogFiles, LogLimits, MemoryLogFiles};
 use crate::line::PeerProxy;
 use crate::members::{MemberDisk, cluster_of, eventually, leader, listeners, put, start, started};
 
-/// Bytes that do not repeat, so that nothing on the way makes them fewer.
+/// Returns pseudo-random bytes, which cannot be compressed.
 fn noise(bytes: usize, seed: u64) -> Vec<u8> {
     let mut state = seed.wrapping_mul(0x9e37_79b9_7f4a_7c15) | 1;
     let mut next = || {
@@ -36,7 +36,8 @@ async fn a_snapshot_reaches_a_member_over_a_narrow_line_and_goes_on_where_it_bro
     let mut entrances = listeners(3).await;
     let cluster = cluster_of(&entrances);
     let behind = listeners(1).await.remove(0);
-    // 400 KB a second: eight seconds for what follows, twice as long as a ping is waited for.
+    // At 400 KB per second, the snapshot takes about eight seconds, at least twice the heartbeat
+    // ping timeout.
     let to = behind.local_addr().expect("bound");
     let line = PeerProxy::open(entrances.remove(2), to, 400_000);
     let mut members = Vec::new();
@@ -50,7 +51,7 @@ async fn a_snapshot_reaches_a_member_over_a_narrow_line_and_goes_on_where_it_bro
     }
     eventually("a cut log", || (leading.metrics().cut_index > 3).then_some(())).await;
 
-    // Meanwhile the state goes on, so that each new copy of it would be another one.
+    // Keep writing, so that every new checkpoint would differ from the previous one.
     let writer = leading.clone();
     let mut ticks = tokio::time::interval(Duration::from_millis(50));
     let writes = tokio::spawn(async move {
@@ -66,20 +67,21 @@ async fn a_snapshot_reaches_a_member_over_a_narrow_line_and_goes_on_where_it_bro
     writes.abort();
     let revision = members[0].1.revision();
     eventually("the whole state", || (reader.revision() >= revision).then_some(())).await;
-    // What came before the cut is not sent again, nor are the six seconds for nothing.
+    // The data sent before the disconnect is not sent again, so the time spent on it is not wasted.
     let brought = line.brought();
     assert!(brought < 8 * LARGE as u64, "{brought} bytes for {} of data", 6 * LARGE);
     assert!(late.metrics().is_running);
 }
 
-/// A disk for logs that hangs while a test wants it to, and that knows which thread reads it.
+/// A log disk that hangs on demand and records which thread accesses it.
 #[derive(Debug, Default)]
 struct HangingDisk {
     hangs: Mutex<bool>,
     goes_on: Condvar,
     is_watched: AtomicBool,
     reads: AtomicU64,
-    /// Files that the thread of the heartbeats touched while it was watched.
+    /// The number of file accesses by the Raft thread, which sends heartbeats, while the disk was
+    /// watched.
     touched: AtomicU64,
 }
 
@@ -177,7 +179,8 @@ async fn a_leader_whose_log_disk_hangs_keeps_a_bounded_log_in_memory_and_gives_w
     let before = consensus.metrics().applied_bytes;
 
     hanging[stuck].hang(true);
-    // The followers agree on what the leader's disk has not stored: but not without end.
+    // The followers can commit entries that the leader's disk has not stored, but only up to a
+    // limit.
     let proposals = (0..120).map(|number| {
         let consensus = consensus.clone();
         tokio::spawn(
@@ -185,7 +188,7 @@ async fn a_leader_whose_log_disk_hangs_keeps_a_bounded_log_in_memory_and_gives_w
         )
     });
     let proposals: Vec<_> = proposals.collect();
-    // Each read asks the followers whether they still follow.
+    // Each linearizable read asks the followers to confirm the leadership.
     let asked = consensus.clone();
     let mut ticks = tokio::time::interval(Duration::from_millis(10));
     let reads = tokio::spawn(async move {
@@ -218,7 +221,7 @@ async fn a_leader_whose_log_disk_hangs_keeps_a_bounded_log_in_memory_and_gives_w
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn the_thread_of_the_heartbeats_touches_no_file() {
     let hanging: [Arc<HangingDisk>; 3] = Default::default();
-    // Nothing of the log stays in memory: what a member lacks is read from the disk.
+    // Disable the log cache, so that entries for a lagging member are read from disk.
     let limits = LogLimits { segment_bytes: 1 << 20, cached_bytes_max: 0, ..LogLimits::default() };
     let disks = hanging.each_ref().map(|hanging| on_slow_disk(hanging, limits));
     let listeners = listeners(3).await;
@@ -234,7 +237,7 @@ async fn the_thread_of_the_heartbeats_touches_no_file() {
     for number in 0..50 {
         leading.propose(put(&number.to_string(), vec![0; 10_000])).await.expect("accepted");
     }
-    // It was never seen before, and needs the whole log.
+    // The third member starts for the first time and needs the whole log.
     members.push(start(2, &cluster, listeners.next().expect("three"), &disks[2]).await);
     let revision = members[0].1.revision().max(members[1].1.revision());
     eventually("a late member", || (members[2].1.revision() >= revision).then_some(())).await;

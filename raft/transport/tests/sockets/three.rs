@@ -1,4 +1,5 @@
-//! Three members agree over real sockets, and know a peer that is away from one that is silent.
+//! Tests that three members replicate over real sockets, and that the transport classifies failed
+//! calls correctly.
 
 use std::time::{Duration, Instant};
 
@@ -46,7 +47,7 @@ async fn a_peer_that_does_not_run_is_told_from_one_that_does_not_answer() {
     assert_eq!(answer.member_id, consensus.ids().1.0);
     let nobody = hello(&cluster[1].peer_urls).await.expect_err("nobody answers");
     assert!(matches!(nobody, raft::PeerError::Unreachable(_)), "{nobody:?}");
-    // A call that names another member than the one it reaches is refused.
+    // A call addressed to a different member than the one that receives it is rejected.
     let address =
         raft::PeerAddress { member_id: MemberId(1), peer_urls: cluster[0].peer_urls.clone() };
     let peer = transport.peer(&address, raft::Lane::Heartbeat);

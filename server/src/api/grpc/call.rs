@@ -18,14 +18,14 @@ use crate::metrics::calls::{CODES, CallCounts};
 use crate::metrics::messages::MessageReader;
 use crate::spans::CallSpan;
 
-/// A call that was started; dropped without a code it counts as canceled by the client.
+/// A call in progress. If it is dropped without a status code, it counts as canceled by the client.
 #[derive(Debug)]
 pub(crate) struct CallInProgress {
     counts: Arc<CallCounts>,
     since: Stopwatch,
     slow: Option<Duration>,
     span: Option<Box<CallSpan>>,
-    /// `None` for a stream.
+    /// The details for the slow-request log. `None` for a streaming call.
     record: Option<Arc<CallRecord>>,
     response: MessageReader,
     response_bytes: u64,
@@ -33,8 +33,8 @@ pub(crate) struct CallInProgress {
 }
 
 impl CallInProgress {
-    /// Begins to count one call. A unary one that takes longer than `slow` is logged; `span` ends
-    /// with it.
+    /// Starts counting a call. A unary call that takes longer than `slow` is logged. `span` ends
+    /// when the call ends.
     pub(crate) fn start(
         counts: &Arc<CallCounts>,
         slow: Option<Duration>,
@@ -54,7 +54,7 @@ impl CallInProgress {
         }
     }
 
-    /// The shape of the call.
+    /// Returns whether the call is unary, server-streaming or bidirectional.
     pub(crate) fn call_type(&self) -> CallType {
         self.counts.method.call_type
     }
@@ -78,7 +78,7 @@ impl CallInProgress {
         });
     }
 
-    /// Counts the next part of the response's body.
+    /// Counts the messages in the next chunk of the response body.
     pub(crate) fn count_sent(&mut self, data: &[u8]) {
         self.response_bytes += self.response.count(data, &self.counts.sent);
     }
@@ -90,7 +90,7 @@ impl CallInProgress {
         }
     }
 
-    /// The call ended with this gRPC code.
+    /// Records that the call ended with this gRPC code.
     pub(crate) fn end(mut self, code: usize) {
         self.finish(code);
     }
@@ -107,7 +107,7 @@ impl CallInProgress {
         }
     }
 
-    /// Compat: etcd's message and keys; `user` and `code` are additions.
+    /// Logs a slow call. Compat: the message and keys are etcd's; `user` and `code` are additions.
     #[cold]
     fn log_slow(&self, code: usize, took: Duration) {
         let (method, record) = (self.counts.method, self.record.clone().unwrap_or_default());
@@ -135,7 +135,7 @@ impl Drop for CallInProgress {
     }
 }
 
-/// The body of a request, which counts its messages.
+/// A request body wrapper that counts the gRPC messages in it.
 struct CountedBody {
     body: Body,
     reader: MessageReader,

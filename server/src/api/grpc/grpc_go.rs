@@ -1,12 +1,11 @@
-//! Transport-level gRPC errors with grpc-go's texts and codes instead of tonic's, as etcd's clients
-//! expect.
+//! Transport-level gRPC errors with grpc-go's messages and codes instead of tonic's, as etcd's
+//! clients expect.
 //!
-//! etcd has two such servers. grpc-go's own transport, used for cleartext HTTP/2 and for gRPC-only
-//! ports, sends each refusal as a gRPC status with an HTTP code. Go's HTTP server, which shares a
-//! TLS port with gRPC, sends refusals as pages.
+//! etcd has two gRPC transports. grpc-go's own transport, used for cleartext HTTP/2 and for
+//! gRPC-only ports, sends each rejection as a gRPC status with an HTTP code. Go's HTTP server,
+//! which shares a TLS port with gRPC, sends rejections as plain HTTP error pages.
 //!
-//! Invariant: a valid call is inspected without copying.
-//! Must not know: what any RPC does.
+//! Invariant: a valid call is inspected without copying. Must not know: the behavior of any RPC.
 
 use std::time::Duration;
 
@@ -23,16 +22,17 @@ pub(crate) const GRPC_MESSAGE: HeaderName = HeaderName::from_static("grpc-messag
 const GRPC_TIMEOUT: HeaderName = HeaderName::from_static("grpc-timeout");
 const GRPC: &[u8] = b"application/grpc";
 
-/// Which of the two answers.
+/// Selects which of etcd's two servers to imitate when rejecting a request.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum ServerFlavor {
-    /// With a gRPC status.
+    /// Rejects with a gRPC status, like grpc-go's own transport.
     Status,
-    /// With a page.
+    /// Rejects with a plain HTTP error page, like Go's HTTP server.
     Page,
 }
 
-/// Whether a content type is gRPC's: alone or with a subtype. Compat: grpc-go's letters are small.
+/// Returns whether the content type is `application/grpc`, with or without a subtype. Compat:
+/// grpc-go accepts only lower case.
 pub(crate) fn is_grpc_type(headers: &HeaderMap) -> bool {
     let rest = content_type(headers).strip_prefix(GRPC);
     rest.is_some_and(|rest| matches!(rest.first(), None | Some(b'+' | b';')))
@@ -48,16 +48,16 @@ fn content_type(headers: &HeaderMap) -> &[u8] {
     headers.get(CONTENT_TYPE).map_or(b"", HeaderValue::as_bytes)
 }
 
-/// Whether a path has the form of a call, `/package.Service/Method`, even of an unknown service. No
-/// page has a dot in its first part.
+/// Returns whether a path has the form of a gRPC call, `/package.Service/Method`, even for an
+/// unknown service. No HTTP page has a dot in its first path segment.
 pub(crate) fn is_call_path(path: &str) -> bool {
     path.split('/').nth(1).is_some_and(|service| service.contains('.'))
 }
 
-/// The timeout of a call; `None` if it has no timeout header.
+/// Returns the timeout of a call, or `None` if it has no timeout header. With several headers the
+/// first is used, but all must be valid.
 ///
-/// *Errors*: it cannot be read; the text is grpc-go's. Of several the first one counts, and none
-/// may be unreadable.
+/// *Errors*: a value is malformed; the message is grpc-go's.
 pub(crate) fn timeout(headers: &HeaderMap) -> Result<Option<Duration>, String> {
     let mut first = None;
     for value in headers.get_all(GRPC_TIMEOUT) {
@@ -67,7 +67,8 @@ pub(crate) fn timeout(headers: &HeaderMap) -> Result<Option<Duration>, String> {
     Ok(first)
 }
 
-/// *Source*: gRPC over HTTP/2: at most eight digits and a unit.
+/// Parses a `grpc-timeout` value. *Source*: gRPC over HTTP/2, which allows at most eight digits and
+/// a unit.
 fn duration(value: &[u8]) -> Result<Duration, String> {
     let wrong = |what: &str| {
         let shown = String::from_utf8_lossy(value);
@@ -96,7 +97,8 @@ fn duration(value: &[u8]) -> Result<Duration, String> {
         }
         count = count * 10 + u64::from(digit - b'0');
     }
-    // The longest are longer than 64 bits of nanoseconds: 292 years do as well.
+    // The largest timeouts overflow 64 bits of nanoseconds. Saturating is harmless, because the
+    // result is still centuries.
     Ok(Duration::from_nanos(count.saturating_mul(nanoseconds)))
 }
 
@@ -107,7 +109,7 @@ pub(crate) fn too_late() -> Status {
 
 const TOO_LATE: &str = "context deadline exceeded";
 
-/// The same as the end of a stream.
+/// Returns the trailers that end a stream whose deadline has expired.
 pub(crate) fn too_late_trailers() -> HeaderMap {
     let mut trailers = HeaderMap::with_capacity(2);
     trailers.insert(GRPC_STATUS, HeaderValue::from(Code::DeadlineExceeded as i32));
@@ -115,15 +117,15 @@ pub(crate) fn too_late_trailers() -> HeaderMap {
     trailers
 }
 
-/// The answer to a call whose timeout cannot be read.
+/// Returns the response to a call with a malformed timeout.
 #[cold]
 pub(crate) fn malformed(manner: ServerFlavor, text: &str) -> Response<Body> {
     refusal(manner, StatusCode::BAD_REQUEST, Code::Internal, text)
 }
 
-/// The response to a non-gRPC HTTP/2 request where gRPC is expected.
+/// Returns the response to a non-gRPC HTTP/2 request where gRPC is expected.
 ///
-/// *Order*: grpc-go's own transport looks at the timeout before the method.
+/// *Order*: grpc-go's own transport checks the timeout before the method.
 #[cold]
 pub(crate) fn no_call<B>(manner: ServerFlavor, request: &Request<B>) -> Response<Body> {
     let (headers, method) = (request.headers(), request.method());
@@ -163,7 +165,7 @@ fn refusal(manner: ServerFlavor, http: StatusCode, code: Code, text: &str) -> Re
     }
 }
 
-/// grpc-go's texts for an unknown path.
+/// Returns grpc-go's error for an unknown service or method.
 pub(crate) fn unknown_method(path: &str) -> Status {
     let known = |service: &str| METHODS.iter().any(|method| method.service.name() == service);
     match path.strip_prefix('/').and_then(|path| path.rsplit_once('/')) {
@@ -175,15 +177,17 @@ pub(crate) fn unknown_method(path: &str) -> Status {
     }
 }
 
-/// grpc-go's code and text for a request that tonic refuses before a service sees it. Clients
-/// expect RESOURCE_EXHAUSTED for an oversized message; tonic sends OUT_OF_RANGE and its own text.
+/// Returns grpc-go's code and message for a request that tonic rejects before a service sees it.
+/// For example, clients expect RESOURCE_EXHAUSTED for an oversized message, but tonic sends
+/// OUT_OF_RANGE and its own message.
 pub(crate) fn reworded(headers: &HeaderMap, call_type: CallType) -> Option<(Code, HeaderValue)> {
     let text = headers.get(GRPC_MESSAGE)?.to_str().ok()?.replace("%20", " ");
     let numbers = |text: &str| -> Vec<u64> {
         let parts = text.split(|character: char| !character.is_ascii_digit());
         parts.filter_map(|part| part.parse().ok()).collect()
     };
-    // Compat: for unary calls, etcd returns the reader's own error.
+    // Compat: for a truncated unary request, etcd returns the raw read error, which has the code
+    // `Unknown`.
     let cut = match call_type {
         CallType::Unary => Code::Unknown,
         CallType::ServerStream | CallType::BidiStream => Code::Internal,

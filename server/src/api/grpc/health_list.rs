@@ -1,7 +1,7 @@
-//! `grpc.health.v1.Health/List`: the whole server serves. The crate of that service has no such
-//! call yet.
+//! Implements `grpc.health.v1.Health/List`, which reports the status of the whole server. The gRPC
+//! health crate does not have this RPC yet.
 //!
-//! Must not know: the member's state. Over gRPC, etcd too reports healthy whenever it answers.
+//! Must not know: the member's state. Over gRPC, etcd also reports healthy whenever it responds.
 
 use std::pin::Pin;
 use std::task::{Context, Poll};
@@ -14,10 +14,10 @@ use tonic::body::Body;
 
 /// A frame with the message `{statuses: {"": {status: SERVING}}}`.
 const SERVING: &[u8] = &[0, 0, 0, 0, 8, 0x0a, 6, 0x0a, 0, 0x12, 2, 0x08, 1];
-/// The same with `NOT_SERVING`.
+/// A frame with the message `{statuses: {"": {status: NOT_SERVING}}}`.
 const NOT_SERVING: &[u8] = &[0, 0, 0, 0, 8, 0x0a, 6, 0x0a, 0, 0x12, 2, 0x08, 2];
 
-/// The answer.
+/// Returns the response to a `Health/List` call.
 pub(super) fn list(serves: bool) -> Response<Body> {
     let message = if serves { SERVING } else { NOT_SERVING };
     let mut response = Response::new(Body::new(HealthListBody::Message(message)));
@@ -26,7 +26,7 @@ pub(super) fn list(serves: bool) -> Response<Body> {
     response
 }
 
-/// What is to be sent next.
+/// The body of a `Health/List` response. The variant is the frame to send next.
 enum HealthListBody {
     Message(&'static [u8]),
     Trailers,

@@ -19,13 +19,14 @@ use crate::methods::CallType;
 
 type BoxFuture<T> = Pin<Box<dyn Future<Output = Result<T, Infallible>> + Send>>;
 
-/// An answer on its way. Not an async block: that would be boxed once more.
+/// The future of a dispatched request's response. It is not an async block, because that would need
+/// another box.
 pub(crate) enum DispatchFuture {
     Refused(Option<Response<Body>>),
     Grpc {
         answer: BoxFuture<Response<Body>>,
         call: Option<CallInProgress>,
-        /// By when it must be answered, or its stream ends.
+        /// The deadline by which the call must respond, or at which its stream ends.
         deadline: Option<Instant>,
     },
     Http(BoxFuture<Response<Body>>),
@@ -83,8 +84,8 @@ fn code_of(headers: &HeaderMap) -> Option<usize> {
     headers.get(GRPC_STATUS)?.to_str().ok()?.parse().ok()
 }
 
-/// Attaches the count to the answer, and to a stream its end: an error is sent in the headers, all
-/// else in the trailers.
+/// Attaches the call's metrics, and a stream's deadline, to the response body. An error status in
+/// the headers is recorded immediately; any other status is recorded when the trailers are sent.
 fn metered(
     mut response: Response<Body>,
     mut call: CallInProgress,
@@ -114,13 +115,13 @@ fn reword(headers: &mut HeaderMap, call_type: CallType) -> usize {
     code as usize
 }
 
-/// A body that counts the call as handled when its trailers pass.
+/// A response body that counts the call as handled when its trailers are sent.
 pub(crate) struct MeteredBody {
     body: Body,
-    /// What is sent in place of the body's message.
+    /// A large response that is sent instead of the body's own message.
     long: Option<Box<LongResponse>>,
     call: Option<CallInProgress>,
-    /// When a stream ends, whatever comes then.
+    /// The timer that ends a stream at its deadline.
     until: Option<Pin<Box<Sleep>>>,
 }
 

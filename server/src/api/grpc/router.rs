@@ -30,11 +30,12 @@ use crate::metrics::calls::Calls;
 /// too.
 const OVER_AT_ONCE: Duration = Duration::from_micros(1);
 
-/// The user that a caller in the same process says it is: as good as a verified certificate.
+/// The user name claimed by an in-process caller, which is trusted like a verified certificate.
 #[derive(Clone)]
 pub(crate) struct InProcessUser(pub(crate) Arc<str>);
 
-/// The gRPC services of a member: the one way to them, for the port and for the JSON gateway.
+/// The single entry point to a member's gRPC services, used by both the client port and the JSON
+/// gateway.
 #[derive(Clone)]
 pub(crate) struct GrpcRouter(Arc<Grpc>);
 
@@ -51,7 +52,8 @@ impl GrpcRouter {
         GrpcRouter(Arc::new(Grpc { member, calls, services }))
     }
 
-    /// Whether a request shows a certificate that would make it a user's, were it gRPC.
+    /// Returns whether the request carries a client certificate that would identify a user in a
+    /// gRPC call.
     pub(crate) fn shows_user<B>(&self, request: &Request<B>) -> bool {
         self.0.member.reader().auth_enabled()
             && self.0.common_name(request).is_some_and(|name| !name.is_empty())
@@ -66,9 +68,10 @@ impl GrpcRouter {
         self.0.grpc(request, timeout)
     }
 
-    /// Answers one call.
+    /// Handles one gRPC call.
     ///
-    /// *Cancellation*: dropping it ends the call; a timeout among the headers is the caller's.
+    /// *Cancellation*: dropping the future ends the call. The caller must enforce any timeout in
+    /// the headers.
     pub(crate) async fn answer(&self, request: Request<Body>) -> Response<MeteredBody> {
         let Ok(answer) = self.0.grpc(request, None).await;
         answer
@@ -91,7 +94,7 @@ impl Grpc {
         });
         let mut call = CallInProgress::start(counts, self.member.config().slow_call, span);
         call.attach(&mut request);
-        // Compat: etcd looks at this first, also for health.
+        // Compat: etcd checks for a learner first, even for health checks.
         if self.member.is_learner() && !counts.method.is_served_by_learners() {
             return DispatchFuture::refused(status(EtcdError::NotSupportedForLearner), Some(call));
         }
@@ -100,8 +103,8 @@ impl Grpc {
         if let Err(refusal) = checked.and_then(|()| agree_on_encoding(request.headers_mut())) {
             return DispatchFuture::refused(refusal, Some(call));
         }
-        // A stream may outlive the switch of authentication; a single call does not, and costs
-        // nothing while it is off.
+        // Always record the caller of a stream, because authentication may be enabled while it is
+        // open. A unary call skips this work while authentication is off.
         if self.member.reader().auth_enabled() || counts.method.call_type != CallType::Unary {
             let name = self.common_name(&request);
             let caller = Caller::of_client(request.headers(), name.as_ref());
@@ -111,8 +114,8 @@ impl Grpc {
         DispatchFuture::Grpc { answer, call: Some(call), deadline }
     }
 
-    /// The name in the certificate that the connection showed, where `--client-cert-auth` makes it
-    /// the name of a user. Compat: an empty one is a name that no user has.
+    /// Returns the common name of the client certificate if `--client-cert-auth` makes it a user
+    /// name. Compat: an empty common name matches no user.
     fn common_name<B>(&self, request: &Request<B>) -> Option<Arc<str>> {
         if let Some(InProcessUser(name)) = request.extensions().get() {
             return Some(Arc::clone(name));
@@ -130,8 +133,9 @@ impl Grpc {
         self.member.metrics().clients.asked(version, call_type == CallType::Unary);
     }
 
-    /// Compat: etcd's interceptors: a client API version that is not text is refused, and with
-    /// `hasleader` the call is refused while there is no leader.
+    /// Validates the request metadata. Compat: like etcd's interceptors, rejects a client API
+    /// version that is not valid UTF-8, and rejects a call with `hasleader` while there is no
+    /// leader.
     fn check_metadata(&self, headers: &HeaderMap) -> Result<(), Status> {
         if let Some(version) = headers.get(metadata::CLIENT_API_VERSION)
             && std::str::from_utf8(version.as_bytes()).is_err()
@@ -145,8 +149,8 @@ impl Grpc {
     }
 }
 
-/// Compat: grpc-go answers compressed when it was asked so, and only then; tonic would compress for
-/// every client that could read it.
+/// Selects the response encoding. Compat: grpc-go compresses a response only if the request was
+/// compressed; tonic would compress for every client that accepts it.
 fn agree_on_encoding(headers: &mut HeaderMap) -> Result<(), Status> {
     const ENCODING: HeaderName = HeaderName::from_static("grpc-encoding");
     const ACCEPTED: HeaderName = HeaderName::from_static("grpc-accept-encoding");

@@ -1,4 +1,5 @@
-//! The generated services with their size limits, chosen by the path's service.
+//! Builds the generated gRPC services with their message size limits, and dispatches each request
+//! to the service in its path.
 
 use std::convert::Infallible;
 use std::sync::{Arc, LazyLock};
@@ -40,11 +41,12 @@ pub(crate) struct Services {
     reflection_alpha: LazyLock<Reflection>,
 }
 
-/// A service whose type has no name.
+/// A gRPC reflection service, boxed because its type cannot be named.
 type Reflection = Box<dyn Fn(Request<Body>) -> BoxFuture<Response<Body>, Infallible> + Send + Sync>;
 
-/// What tools ask to know the services and messages; etcd has none. Reading the descriptors takes
-/// longer than all else at a start, and few ask.
+/// Builds a gRPC reflection service, which tools use to discover services and messages. etcd has no
+/// such service. It is built lazily, because parsing the descriptors takes longer than the rest of
+/// startup and few clients need it.
 macro_rules! reflection {
     ($build:ident) => {
         LazyLock::new(|| {
@@ -70,7 +72,7 @@ macro_rules! bounded {
 }
 
 impl Services {
-    /// The services over one member.
+    /// Creates all gRPC services of a member.
     pub(crate) fn new(member: &Arc<Member>) -> Self {
         let member = || Arc::clone(member);
         let bytes_max = member().config().max_request_bytes + REQUEST_OVERHEAD_BYTES;

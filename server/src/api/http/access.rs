@@ -1,9 +1,8 @@
 //! HTTP access checks: host names, origins and path cleaning.
 //!
-//! Invariants: a name that was not allowed is refused before anything is looked up; it is checked
-//! only where there is no TLS, since a certificate already ties a name to its server.
-//! Compat: etcd's order: host, then the headers for other origins, then OPTIONS, then the pages.
-//! Must not know: the pages.
+//! Invariants: a host name that is not allowed is rejected before routing; the host is checked only
+//! without TLS, because a certificate already ties a name to its server. Compat: the order is
+//! etcd's: host check, CORS headers, OPTIONS, then the handlers. Must not know: the handlers.
 
 use std::borrow::Cow;
 use std::net::IpAddr;
@@ -23,9 +22,9 @@ use crate::config::ServerConfig;
 /// The host names and origins that the flags allow.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct Access {
-    /// Host names, without ports; `*` allows all.
+    /// The allowed host names, without ports. `*` allows all.
     hosts: Vec<String>,
-    /// Origins, as browsers name them; `*` allows all.
+    /// The allowed origins, in the form that browsers send. `*` allows all.
     origins: Vec<String>,
     /// `--reject-foreign-requests`. Without it, as in etcd, an empty list allows all, and a foreign
     /// origin is served but cannot read the response.
@@ -63,7 +62,8 @@ impl Access {
     fn check<B>(&self, request: &Request<B>) -> Result<(), Foreign> {
         let connection = request.extensions().get::<ConnectionInfo>();
         let secure = connection.is_some_and(|info| info.secure);
-        // Browsers cannot open unix sockets, whose clients make a host name up.
+        // The host is not checked on unix sockets: browsers cannot open them, and their clients
+        // send arbitrary host names.
         let is_unix = self.rejects_foreign && connection.is_some_and(|info| info.local.is_none());
         let host = host_name(request.uri(), request.headers());
         if !secure && !is_unix && !self.allows_host(&host) {
@@ -89,7 +89,8 @@ impl Access {
             || self.allows(&self.hosts, |allowed| allowed.eq_ignore_ascii_case(host))
     }
 
-    /// The origin to name in an answer to a request from `origin`.
+    /// Returns the `Access-Control-Allow-Origin` value for a request from `origin`, or `None` if
+    /// the origin is not allowed.
     fn origin(&self, origin: Option<&HeaderValue>) -> Option<HeaderValue> {
         if self.allows(&self.origins, |_| false) {
             return Some(HeaderValue::from_static("*"));
@@ -105,7 +106,8 @@ impl Access {
     }
 }
 
-/// Compares by meaning: browsers leave the port of the scheme out, and the flag must have one.
+/// Compares origins as parsed URLs, because browsers omit the default port while the flag requires
+/// a port.
 fn is_same_origin(url: &str, origin: &HeaderValue) -> bool {
     origin.to_str().is_ok_and(|origin| PeerUrl::read(origin) == PeerUrl::read(url))
 }
@@ -127,7 +129,7 @@ impl Foreign {
     }
 }
 
-/// Checks the host and the origin alone, for a metrics listener.
+/// Checks only the host and the origin. This is the middleware of a metrics listener.
 pub(super) async fn reject_foreign(
     State(access): State<Arc<Access>>,
     request: Request,
@@ -139,7 +141,7 @@ pub(super) async fn reject_foreign(
     }
 }
 
-/// Checks a request before the pages see it.
+/// Checks the host and origin, handles OPTIONS and path redirects, and adds CORS headers.
 pub(super) async fn guard(
     State(access): State<Arc<Access>>,
     request: Request,
@@ -175,11 +177,11 @@ fn authority<'a>(uri: &'a Uri, headers: &'a HeaderMap) -> Cow<'a, str> {
     uri.authority().map(|host| host.as_str().into()).or(header).unwrap_or_default()
 }
 
-/// The name that the client called us by, without the port.
+/// Returns the host name that the request is addressed to, without the port.
 pub(super) fn host_name(uri: &Uri, headers: &HeaderMap) -> String {
     let host = authority(uri, headers);
     match host.rsplit_once(':') {
-        // Without brackets, more than one colon is no host and port.
+        // A value with several colons and no brackets is not a `host:port` pair.
         Some((name, _)) if !name.contains(':') => name.to_owned(),
         Some((name, _)) if name.starts_with('[') && name.ends_with(']') => {
             name[1..name.len() - 1].to_owned()
@@ -198,7 +200,8 @@ fn misdirected(host: &str) -> String {
     )
 }
 
-/// Compat: a path with empty or dotted parts is sent to its clean form.
+/// Returns the redirect target for a path that is not in canonical form. Compat: a path with empty,
+/// `.` or `..` segments is redirected.
 fn cleaned(uri: &Uri) -> Option<String> {
     let path = uri.path();
     let mut parts: Vec<&str> = Vec::new();
@@ -210,7 +213,7 @@ fn cleaned(uri: &Uri) -> Option<String> {
         }
     }
     let mut clean = format!("/{}", parts.join("/"));
-    // The gateway is a tree of its own.
+    // The gateway is a subtree, so `/v3` redirects to `/v3/`.
     let is_tree = clean == "/v3";
     if (path.ends_with('/') || is_tree) && clean != "/" {
         clean.push('/');

@@ -20,7 +20,7 @@ macro_rules! files {
     };
 }
 
-/// Name and content.
+/// The name and content of each file of the console.
 const FILES: &[(&str, &str)] = files![
     "api.js",
     "bytes.js",
@@ -42,7 +42,8 @@ const FILES: &[(&str, &str)] = files![
     "watches.js",
 ];
 
-/// Only our own files run, they connect only to this member, and no string is parsed as HTML.
+/// The Content Security Policy: only the console's own scripts run, they connect only to this
+/// member, and no string is parsed as HTML.
 const POLICY: &str = "default-src 'none'; script-src 'self'; style-src 'self'; img-src 'self'; \
     connect-src 'self'; base-uri 'none'; form-action 'none'; frame-ancestors 'none'; \
     require-trusted-types-for 'script'; trusted-types 'none'";
@@ -51,7 +52,7 @@ const LOOPBACK_ONLY: &str = "the console is served only on this machine, as loca
     loopback address; use an SSH tunnel, or start the member with --console=everywhere";
 const NEEDS_GATEWAY: &str = "the console needs the JSON gateway: --enable-grpc-gateway=true";
 
-/// Answers a GET of `/console` or of a path below it.
+/// Handles a GET of `/console` or of a path below it.
 pub(super) fn serve(config: &ServerConfig, request: &Request) -> Response {
     let host = host_name(request.uri(), request.headers());
     let connection = request.extensions().get::<ConnectionInfo>();
@@ -63,15 +64,16 @@ pub(super) fn serve(config: &ServerConfig, request: &Request) -> Response {
         return plain_error(StatusCode::NOT_FOUND, NEEDS_GATEWAY);
     }
     match request.uri().path().strip_prefix("/console/") {
-        // Relative, so that it also works behind a proxy that adds a path.
+        // The redirect is relative, so that it also works behind a proxy that adds a path prefix.
         None => Redirect::temporary("console/").into_response(),
         Some("") => file("index.html"),
         Some(name) => file(name),
     }
 }
 
-/// The address alone is not enough: a foreign site can point its own name at 127.0.0.1 (DNS
-/// rebinding). A client without an address came over a unix socket.
+/// Returns whether both the client address and the host name are loopback. The address alone is not
+/// enough: a foreign site can point its own name at 127.0.0.1 (DNS rebinding). A client without an
+/// address connected over a unix socket.
 fn is_loopback(client: Option<SocketAddr>, host: &str) -> bool {
     let loops_back = |address: IpAddr| address.to_canonical().is_loopback();
     let address = host.trim_matches(['[', ']']).parse::<IpAddr>();
@@ -95,7 +97,7 @@ fn file(name: &str) -> Response {
         (header::X_CONTENT_TYPE_OPTIONS, "nosniff"),
         // With `no-referrer`, some browsers would send the console's requests with `Origin: null`.
         (header::REFERRER_POLICY, "same-origin"),
-        // After an upgrade, old and new modules must not mix.
+        // Disables caching, so that the browser does not mix old and new modules after an upgrade.
         (header::CACHE_CONTROL, "no-cache"),
     ];
     let mut response = content.into_response();

@@ -1,7 +1,7 @@
 //! The debug pages `/debug/vars` and `/debug/pprof/`.
 //!
-//! Compat: the names that have a meaning here; a Go profile has none, and says so.
-//! Must not know: the other pages.
+//! Compat: provides those of etcd's names that apply to Engram. A request for a Go profile returns
+//! an error that explains why there is none. Must not know: the other pages.
 
 use std::sync::Arc;
 
@@ -14,7 +14,7 @@ use crate::api::metrics::{ProcessStats, command_line};
 use crate::api::plain_error::plain_error;
 use crate::member::Member;
 
-/// `/debug/vars`: what the process was started with, and where consensus is.
+/// Serves `/debug/vars`: the command line, process statistics and the Raft status.
 pub(super) async fn vars(State(member): State<Arc<Member>>) -> Response {
     let (leadership, raft) = (member.leadership(), member.consensus().metrics());
     let process = ProcessStats::read();
@@ -35,7 +35,7 @@ pub(super) async fn vars(State(member): State<Arc<Member>>) -> Response {
     ([(header::CONTENT_TYPE, "application/json; charset=utf-8")], page.to_string()).into_response()
 }
 
-/// `/debug/pprof/`.
+/// Serves the index page `/debug/pprof/`.
 pub(super) async fn index() -> Response {
     let text = "/debug/pprof/\n\n\
         cmdline   what the process was started with\n\n\
@@ -43,7 +43,7 @@ pub(super) async fn index() -> Response {
     ([(header::CONTENT_TYPE, "text/plain; charset=utf-8")], text).into_response()
 }
 
-/// `/debug/pprof/{page}`.
+/// Serves `/debug/pprof/{page}`. Only `cmdline` is implemented.
 pub(super) async fn page(Path(page): Path<String>) -> Response {
     const OF_GO: &[&str] = &[
         "profile",

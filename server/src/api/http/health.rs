@@ -6,7 +6,8 @@ use proto::etcdserverpb::{AlarmType, RangeRequest};
 use crate::member::Member;
 use crate::member::auth::Caller;
 
-/// One check of `/livez` or `/readyz`. The order is that of the answer.
+/// A check of `/livez` or `/readyz`. The variants are in the order in which the response lists
+/// them.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum ProbeCheck {
     /// No corruption alarm is raised.
@@ -30,7 +31,7 @@ impl ProbeCheck {
         ProbeCheck::NonLearner,
     ];
 
-    /// The name in paths and answers.
+    /// Returns the name of the check, as used in paths and responses.
     pub const fn name(self) -> &'static str {
         match self {
             ProbeCheck::DataCorruption => "data_corruption",
@@ -63,7 +64,8 @@ impl ProbeCheck {
     }
 }
 
-/// Compat: the range that etcd asks itself; an empty key reads nothing and finds the first key.
+/// Checks that the member can serve a read. Compat: this is the range request that etcd sends to
+/// itself, limited to one key and without values.
 async fn read(member: &Member, serializable: bool) -> Result<(), String> {
     let range = RangeRequest {
         key: vec![0].into(),
@@ -103,7 +105,7 @@ pub(crate) async fn run_checks(
     report
 }
 
-/// The answer of `/health`.
+/// Returns the status code and body for `/health`.
 pub(crate) async fn health(
     member: &Member,
     excluded: &[String],

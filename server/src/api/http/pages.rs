@@ -1,4 +1,4 @@
-//! The paths and what each answers.
+//! The HTTP routes and their handlers.
 
 use std::sync::Arc;
 
@@ -23,7 +23,7 @@ use crate::version::{CLUSTER_VERSION, ENGRAM_VERSION, ETCD_VERSION, STORAGE_VERS
 
 type MemberState = State<Arc<Member>>;
 
-/// The pages of the client port.
+/// Builds the HTTP router of the client port.
 pub(crate) fn client_pages(member: Arc<Member>, grpc: GrpcRouter) -> Router {
     let config = member.config();
     let access = Access::new(config);
@@ -50,14 +50,14 @@ pub(crate) fn client_pages(member: Arc<Member>, grpc: GrpcRouter) -> Router {
         router = router.route("/", any(root_page));
     }
     let router = router.fallback(not_found).with_state(member);
-    // Outermost: it looks at requests that no page would match, too.
+    // The access check is the outermost layer, so that it also sees requests that match no route.
     Router::new().fallback_service(router).layer(from_fn_with_state(Arc::new(access), guard))
 }
 
-/// The pages of a metrics listener.
+/// Builds the HTTP router of a metrics listener.
 pub(crate) fn metrics_pages(member: Arc<Member>) -> Router {
     let mut router = observed(Router::new()).fallback(not_found);
-    // Compat: etcd checks neither hosts nor origins here.
+    // Compat: etcd checks neither hosts nor origins on metrics listeners, so the check is optional.
     if member.config().reject_foreign_requests {
         let access = Arc::new(Access::new(member.config()));
         router = router.layer(from_fn_with_state(access, reject_foreign));
@@ -65,7 +65,7 @@ pub(crate) fn metrics_pages(member: Arc<Member>) -> Router {
     router.with_state(member)
 }
 
-/// An unknown path.
+/// Returns the 404 response for an unknown path.
 pub(crate) async fn not_found() -> Response {
     plain_error(StatusCode::NOT_FOUND, "404 page not found")
 }
@@ -77,7 +77,7 @@ fn observed(router: Router<Arc<Member>>) -> Router<Arc<Member>> {
     checked(router, "readyz", ProbeCheck::READY)
 }
 
-/// A group of checks: the whole group, and one path per check.
+/// Adds the routes for a group of health checks: one for the whole group and one per check.
 fn checked(
     mut router: Router<Arc<Member>>,
     group: &'static str,
@@ -100,7 +100,8 @@ fn checked(
     router.route(&format!("/{group}"), only_get(page))
 }
 
-/// Compat: any other method is refused with this text, HEAD included.
+/// Restricts a route to GET. Compat: any other method, including HEAD, is rejected with etcd's
+/// message.
 fn only_get(page: MethodRouter<Arc<Member>>) -> MethodRouter<Arc<Member>> {
     async fn refused() -> Response {
         let mut response = plain_error(StatusCode::METHOD_NOT_ALLOWED, "Method Not Allowed");
@@ -110,7 +111,8 @@ fn only_get(page: MethodRouter<Arc<Member>>) -> MethodRouter<Arc<Member>> {
     page.head(refused).fallback(refused)
 }
 
-/// The query of a URL; values are not percent-decoded, since none of ours needs it.
+/// The query parameters of a URL. Values are not percent-decoded, because no supported parameter
+/// needs it.
 struct Query(Vec<(String, String)>);
 
 impl Query {
@@ -179,7 +181,8 @@ async fn version() -> Response {
     ([(header::CONTENT_TYPE, "application/json")], body).into_response()
 }
 
-/// What members can be compared by: the digest of the whole state at an applied index. Ours alone.
+/// Serves `/engram/state`: the digest of the whole state at an applied index, for comparing
+/// members. etcd has no such page.
 async fn state_page(State(member): MemberState) -> Response {
     let (applied, digest) = member.reader().digest_at_applied();
     let revision = member.reader().revision();

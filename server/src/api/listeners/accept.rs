@@ -1,7 +1,8 @@
-//! Accepts connections, with concurrent handshakes and a deadline for each.
+//! Accepts connections and runs their handshakes concurrently, each with a deadline.
 //!
-//! Invariants: a silent connection costs a small task until its deadline, no buffer and no TLS
-//! state; a failing connection delays no other; accept errors do not stop the listener.
+//! Invariants: a connection that sends nothing costs only a small task until its deadline, with no
+//! buffer or TLS state; a failing connection does not delay other connections; accept errors do not
+//! stop the listener.
 
 use std::io;
 use std::net::SocketAddr;
@@ -22,9 +23,10 @@ use super::threads::ClientRuntimes;
 use crate::limits::{CLIENT_PROBES, FIRST_REQUEST_WITHIN, HANDSHAKE_WITHIN};
 use crate::tls::{self, RejectionReason, TlsSide};
 
-/// Accepted connections that wait to be served; when full, accepting waits.
+/// The capacity of the queue of accepted connections that are waiting to be served. Accepting waits
+/// while it is full.
 const ACCEPTED_MAX: usize = 64;
-/// The first byte of a TLS record with a handshake.
+/// The first byte of a TLS handshake record.
 const TLS_HANDSHAKE: u8 = 0x16;
 
 /// The kind of connection that a listener accepts.
@@ -34,21 +36,22 @@ pub(crate) enum ListenerRole {
     Peers,
 }
 
-/// How connections are accepted.
+/// Accepts connections, performs their handshakes, and queues them to be served.
 #[derive(Clone)]
 struct Acceptor {
     whom: ListenerRole,
-    /// Sets what this kind of connection wants of its socket.
+    /// The function that sets the socket options for this kind of connection.
     prepare: fn(&TcpStream) -> io::Result<()>,
     accepted: mpsc::Sender<io::Result<Connection>>,
-    /// Where long answers are written.
+    /// The runtime on which large responses are written.
     writers: Handle,
 }
 
 /// A stream of accepted connections.
 pub(crate) type IncomingConnections = ReceiverStream<io::Result<Connection>>;
 
-/// Accepted client connections: one stream per serving runtime, filled in turns.
+/// Starts accepting client connections. Returns one stream per serving runtime, and distributes the
+/// connections round-robin.
 pub(crate) fn clients(
     listeners: Vec<Listener>,
     runtimes: &ClientRuntimes,
@@ -69,7 +72,8 @@ pub(crate) fn clients(
     streams
 }
 
-/// Returns when the receiver of the connections is closed; that closes the port.
+/// Accepts connections and distributes them round-robin over the runtimes. Returns, closing the
+/// port, when the receiver of the connections is closed.
 async fn open_in_turns(listener: Listener, entrances: Arc<[(Handle, Acceptor)]>) {
     let mut connections = AcceptLoop::new(listener.connections_max);
     for (runtime, entrance) in entrances.iter().cycle() {
@@ -84,16 +88,17 @@ async fn open_in_turns(listener: Listener, entrances: Arc<[(Handle, Acceptor)]>)
     }
 }
 
-/// Compat: etcd's probes. A connection that a router on the way forgets when it is idle stays open,
-/// and one whose client vanished ends after some minutes.
+/// Sets the socket options of a client connection. Compat: the TCP keepalive probes match etcd's.
+/// They keep an idle connection open through routers, and close it within minutes if the client has
+/// vanished.
 fn prepare_client(stream: &TcpStream) -> io::Result<()> {
     stream.set_nodelay(true)?;
     let probes = TcpKeepalive::new().with_time(CLIENT_PROBES).with_interval(CLIENT_PROBES);
     SockRef::from(stream).set_tcp_keepalive(&probes)
 }
 
-/// Accepted peer connections; `prepare` sets their socket options. Must be called on the runtime
-/// that will serve them.
+/// Starts accepting peer connections; `prepare` sets their socket options. Must be called on the
+/// runtime that will serve them.
 pub fn incoming_peers(
     listeners: Vec<Listener>,
     prepare: fn(&TcpStream) -> io::Result<()>,
@@ -108,7 +113,8 @@ pub fn incoming_peers(
 }
 
 impl Acceptor {
-    /// Returns when the receiver of the connections is closed; that closes the port.
+    /// Accepts connections on the current runtime. Returns, closing the port, when the receiver of
+    /// the connections is closed.
     async fn open(self, listener: Listener) {
         let mut connections = AcceptLoop::new(listener.connections_max);
         while let Some((stream, slot)) = self.next(&listener, &mut connections).await {
@@ -120,7 +126,7 @@ impl Acceptor {
         }
     }
 
-    /// The next connection; `None` once the receivers are gone.
+    /// Accepts the next connection, or returns `None` once the receiver is closed.
     async fn next(
         &self,
         listener: &Listener,
@@ -191,7 +197,8 @@ impl Acceptor {
         drop(self.accepted.send(Ok(connection)).await);
     }
 
-    /// Compat: etcd's line and fields. As there, a client that hangs up is logged at debug level.
+    /// Logs a rejected connection. Compat: the message and fields are etcd's. As in etcd, a client
+    /// that disconnects is logged at debug level.
     fn reject(&self, remote: Option<SocketAddr>, rejected: RejectionReason) {
         let remote = remote.map(|remote| remote.to_string()).unwrap_or_default();
         let RejectionReason { server_name, certificate, why } = rejected;

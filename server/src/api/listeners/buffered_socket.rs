@@ -1,11 +1,11 @@
-//! A client's socket, whose long responses are written by another thread.
+//! A client socket whose large responses are written by another thread.
 //!
-//! The thread that serves a connection also writes to it, so a response wakes no other thread. But
-//! the kernel takes much longer to send a long response than we take to build it. A thread that
-//! sent those would always be busy, and when a small request arrived it would have to wait for a
-//! processor behind other busy threads. So another thread writes long responses.
+//! Normally the thread that serves a connection also writes to it, so a response wakes no other
+//! thread. But the kernel takes much longer to send a large response than Engram takes to build it.
+//! A thread that sent large responses would always be busy, and a small request would then wait for
+//! a CPU behind other busy threads.
 //!
-//! Invariant: bytes leave in the order in which they were written, whichever thread sends them.
+//! Invariant: bytes are sent in the order in which they were written, whichever thread sends them.
 
 use std::io;
 use std::pin::Pin;
@@ -18,36 +18,38 @@ use super::listen::SocketStream;
 use super::outbox::Outbox;
 use crate::api::connection_info::LongResponses;
 
-/// *Units*: bytes; of a long answer, shorter pieces than this one are written here.
+/// The minimum size of a write that is handed to the writer thread. Smaller parts of a large
+/// response are written inline. *Units*: bytes.
 const PIECE_BYTES_MIN: usize = 8 << 10;
 
-/// See the module's page.
+/// A client socket that hands the writes of large responses to another thread.
 #[derive(Debug)]
 pub(crate) struct BufferedSocket {
     stream: SocketStream,
     long_answers: LongResponses,
-    /// Where long answers are written.
+    /// The runtime on which large responses are written.
     writers: Handle,
     outbox: Option<Outbox>,
 }
 
 impl BufferedSocket {
-    /// A socket; its long answers are written on this runtime.
+    /// Wraps a socket. Its large responses are written on the `writers` runtime.
     pub(super) fn new(stream: SocketStream, writers: Handle) -> Self {
         BufferedSocket { stream, long_answers: LongResponses::default(), writers, outbox: None }
     }
 
-    /// The socket.
+    /// Returns the underlying socket.
     pub(super) fn stream(&self) -> &SocketStream {
         &self.stream
     }
 
-    /// Those of this connection.
+    /// Returns this connection's counter of large responses in flight.
     pub(super) fn long_answers(&self) -> LongResponses {
         self.long_answers.clone()
     }
 
-    /// The outbox, if these bytes have to go there.
+    /// Returns the outbox if these bytes must be written through it, or `None` to write them
+    /// inline.
     fn outbox_for(&mut self, parts: &[io::IoSlice<'_>]) -> io::Result<Option<&Outbox>> {
         let is_in_use = self.outbox.as_ref().is_some_and(|outbox| !outbox.is_empty());
         if !is_in_use {
@@ -116,7 +118,7 @@ mod tests {
 
     use super::*;
 
-    /// A line and the socket at its other end.
+    /// Returns a buffered socket and the TCP stream connected to it.
     async fn connected() -> (BufferedSocket, TcpStream) {
         let listener = TcpListener::bind("127.0.0.1:0").await.expect("a free port");
         let address = listener.local_addr().expect("it is bound");
@@ -125,7 +127,8 @@ mod tests {
         (BufferedSocket::new(SocketStream::Tcp(stream), Handle::current()), other)
     }
 
-    /// Numbers from one on, more than any socket buffers.
+    /// Returns the numbers from 1 to `count` as big-endian bytes, for test data that exceeds any
+    /// socket buffer.
     fn numbers(count: u32) -> Vec<u8> {
         (1..=count).flat_map(u32::to_be_bytes).collect()
     }
@@ -141,7 +144,7 @@ mod tests {
         let (mut rest, mut at) = (sent.as_slice(), 0);
         let mut long_answer = None;
         while !rest.is_empty() {
-            // Long and short ones, and both kinds while a long answer is on its way and after it.
+            // Mix large and small writes, both during and after a large response.
             let (bytes, behind) = rest.split_at(rest.len().min([9, 300_000, 70, 20_000][at % 4]));
             line.write_all(bytes).await.expect("written");
             (rest, at) = (behind, at + 1);

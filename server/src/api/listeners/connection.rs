@@ -1,4 +1,5 @@
-//! An accepted connection: limits the wait for its first request, and shares its thread.
+//! An accepted connection. It enforces a deadline for the first request, and yields its thread
+//! during large writes.
 
 use std::io;
 use std::pin::Pin;
@@ -29,12 +30,13 @@ impl ConnectionInfo {
 pub struct Connection {
     wire: ConnectionIo,
     info: ConnectionInfo,
-    /// Until the other side has shown that it speaks a protocol.
+    /// The deadline for the start of the first request. `None` once enough bytes have arrived.
     waiting: Option<PrefaceWait>,
-    /// *Units*: bytes sent since others of the thread had their turn.
+    /// The amount sent since this connection last yielded to other tasks. *Units*: bytes.
     sent_in_turn: usize,
     output: OutputBacklog,
-    /// Given back when the connection ends.
+    /// The connection's slot in the listener's connection limit, released when the connection is
+    /// dropped.
     _slot: OwnedSemaphorePermit,
 }
 
@@ -44,11 +46,12 @@ enum ConnectionIo {
     Secure(Box<TlsStream<BufferedSocket>>),
 }
 
-/// Bytes that a connection sends before it gives way: a client that reads fast would have the
-/// thread for as long as its answer is.
+/// The number of bytes that a connection sends before it yields. Otherwise, a fast client would
+/// occupy the thread for the whole length of its response.
 const TURN_BYTES: usize = 64 << 10;
 
-/// HTTP/2's preface is that long, and each HTTP/1 request that is not silly.
+/// The number of bytes that must arrive before the first-request deadline. This is the length of
+/// the HTTP/2 preface, and any realistic HTTP/1 request is at least as long.
 const FIRST_BYTES: usize = 24;
 
 #[derive(Debug)]
@@ -58,7 +61,7 @@ struct PrefaceWait {
 }
 
 impl Connection {
-    /// Without TLS. It must speak until the deadline.
+    /// Wraps a plaintext connection. The client must start a request before the deadline.
     pub(super) fn clear(
         line: BufferedSocket,
         deadline: Instant,
@@ -68,7 +71,8 @@ impl Connection {
         Self::new(ConnectionIo::Clear(line), info, deadline, slot)
     }
 
-    /// With TLS, whose handshake is over. It must speak until the deadline.
+    /// Wraps a TLS connection after its handshake. The client must start a request before the
+    /// deadline.
     pub(super) fn secure(
         stream: TlsStream<BufferedSocket>,
         certificate: Option<Arc<PeerCertificate>>,
@@ -103,7 +107,8 @@ impl Connection {
         self.output.clone()
     }
 
-    /// Whether it is others' turn. The task is woken again at once.
+    /// Returns whether the connection has sent enough to yield to other tasks. If so, its task is
+    /// rescheduled immediately.
     fn gives_way(&mut self, context: &Context<'_>) -> bool {
         if self.sent_in_turn < TURN_BYTES {
             return false;
@@ -145,7 +150,7 @@ impl Connected for Connection {
     }
 }
 
-/// Hands a call to whichever it is.
+/// Forwards a call to the plaintext or TLS stream.
 macro_rules! either {
     ($self:ident, $stream:ident => $call:expr) => {
         match &mut $self.wire {

@@ -1,7 +1,7 @@
-//! Lets the calls in flight finish when the member stops.
+//! Lets in-flight calls finish when the member shuts down.
 //!
-//! Invariant: no client can delay the stop by more than [`DRAIN_MAX`].
-//! Must not know: protocols, and what a call does.
+//! Invariant: no client can delay the shutdown by more than [`DRAIN_MAX`]. Must not know:
+//! protocols, or the behavior of a call.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -12,7 +12,8 @@ use tokio::time::{Instant, sleep};
 use crate::api::connection_info::LongResponses;
 use crate::limits::DRAIN_MAX;
 
-/// A draining connection is cut when two checks at this interval find it idle.
+/// The interval between idle checks of a draining connection. The connection is closed after two
+/// consecutive idle checks.
 const IDLE_CHECK_INTERVAL: Duration = Duration::from_millis(500);
 /// The time that a slow client needs to receive one byte. HTTP/2's default window of 64 KiB takes
 /// it about four seconds.
@@ -44,12 +45,13 @@ impl OutputBacklog {
     }
 }
 
-/// Counts the calls of one connection that have no response yet. Each holds a clone.
+/// Counts the calls on one connection that have no response yet. Each such call holds a clone.
 #[derive(Debug, Clone, Default)]
 pub(super) struct RunningCalls(Arc<()>);
 
 impl RunningCalls {
-    /// Waits until the connection has had no work for a while. Its client ignores GOAWAY then.
+    /// Waits until the connection has been idle for a while, which means that its client is
+    /// ignoring GOAWAY.
     pub(super) async fn wait_until_idle(
         &self,
         long_responses: &LongResponses,
@@ -69,7 +71,8 @@ impl RunningCalls {
 mod tests {
     use super::*;
 
-    /// Returns how long a connection without calls stays open, `pause` after it wrote `bytes`.
+    /// Returns how long a draining connection without calls stays open, when draining starts
+    /// `pause` after it wrote `bytes`.
     async fn time_until_cut(bytes: usize, pause: Duration) -> Duration {
         let output = OutputBacklog::new();
         output.add(bytes);

@@ -1,20 +1,20 @@
-//! The headers of HTTP/2's frames, found in bytes as they pass (RFC 9113, section 4.1).
+//! Finds HTTP/2 frame headers in a byte stream (RFC 9113, section 4.1).
 //!
-//! Invariant: only the current header is held; payloads are skipped.
-//! Must not know: what a frame does.
+//! Invariant: only the current header is buffered; payloads are skipped. Must not know: the meaning
+//! of a frame.
 
-/// A frame's type: a piece of a body.
+/// The frame type that carries part of a body.
 pub(super) const DATA: u8 = 0;
-/// A frame's type: the begin of a request or an answer, or its trailers.
+/// The frame type that starts a request or a response, or carries its trailers.
 pub(super) const HEADERS: u8 = 1;
-/// A frame's type: a stream is given up.
+/// The frame type that aborts a stream.
 pub(super) const RST_STREAM: u8 = 3;
-/// A frame's type: a question whether we are there, or the answer.
+/// The frame type of a keepalive ping or its acknowledgement.
 pub(super) const PING: u8 = 6;
-/// A frame's type: more of a header block.
+/// The frame type that continues a header block.
 pub(super) const CONTINUATION: u8 = 9;
 
-/// HTTP/2's preface, before the client's first frame.
+/// The length of the HTTP/2 connection preface, which precedes the client's first frame.
 pub(super) const PREFACE_BYTES: usize = 24;
 pub(super) const HEADER_BYTES: usize = 9;
 
@@ -34,34 +34,35 @@ impl Frame {
         (frame, u32::from_be_bytes([0, a, b, c]) as usize)
     }
 
-    /// Of a ping: it answers one.
+    /// Returns whether this PING frame is an acknowledgement.
     pub(super) fn is_ack(self) -> bool {
         self.flags & 1 != 0
     }
 
-    /// Of data or headers: they are the last of their stream.
+    /// Returns whether this DATA or HEADERS frame is the last of its stream.
     pub(super) fn ends_stream(self) -> bool {
         self.flags & 1 != 0
     }
 }
 
-/// Where one direction of a connection is among its frames.
+/// An incremental parser for the frame headers in one direction of a connection.
 #[derive(Debug)]
 pub(super) struct Frames {
     header: [u8; HEADER_BYTES],
-    /// How much of `header` there is.
+    /// The number of bytes of `header` received so far.
     held_bytes: usize,
-    /// What comes before the next header.
+    /// The number of bytes to skip before the next frame header.
     skipped_bytes: usize,
 }
 
 impl Frames {
-    /// The first frame comes after so many bytes.
+    /// Creates a parser that skips `bytes` bytes before the first frame.
     pub(super) fn after(bytes: usize) -> Self {
         Frames { header: [0; HEADER_BYTES], held_bytes: 0, skipped_bytes: bytes }
     }
 
-    /// Takes bytes up to and with the next header. *Shape*: none when `bytes` end before.
+    /// Consumes bytes up to and including the next frame header, and returns that header. *Shape*:
+    /// `None` if `bytes` ends first.
     pub(super) fn next(&mut self, bytes: &mut &[u8]) -> Option<Frame> {
         let skipped = self.skipped_bytes.min(bytes.len());
         self.skipped_bytes -= skipped;
@@ -80,7 +81,7 @@ impl Frames {
         Some(frame)
     }
 
-    /// Whether the last frame is whole.
+    /// Returns whether the stream is at a frame boundary.
     pub(super) fn is_between(&self) -> bool {
         self.held_bytes == 0 && self.skipped_bytes == 0
     }

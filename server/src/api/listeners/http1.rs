@@ -48,8 +48,8 @@ where
     serving.await
 }
 
-/// hyper starts the timeout of a header when it begins to wait for a request. This timer delays it
-/// until the request's first byte, as Go's server does. The flag is set by every read.
+/// A timer that starts the header timeout at a request's first byte, as Go's server does. hyper
+/// would start it as soon as it waits for a request. Every read sets the flag.
 struct HeaderTimer(Arc<AtomicBool>);
 
 impl hyper::rt::Timer for HeaderTimer {

@@ -1,7 +1,8 @@
-//! The server's addresses: reserved first, listened on later, released at the end.
+//! The server's listen addresses, which are bound first, listened on later, and released at
+//! shutdown.
 //!
-//! Invariants: an address is announced only once it listens; a unix socket file in use by another
-//! process is never removed, and ours is removed with its listener.
+//! Invariants: an address is announced only once it is listening; a Unix socket file in use by
+//! another process is never removed, and Engram's own socket file is removed with its listener.
 
 use std::io;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, ToSocketAddrs};
@@ -18,7 +19,7 @@ use tokio::net::{TcpListener, TcpStream, UnixListener, UnixStream};
 use crate::config::{Endpoint, SocketOptions};
 use crate::tls::TlsSide;
 
-/// Connections that the kernel holds until they are accepted.
+/// The listen backlog: the number of connections that the kernel queues until they are accepted.
 const BACKLOG: i32 = 1024;
 
 /// Decides whether a TCP connection is served, before anything is read from it.
@@ -40,24 +41,24 @@ pub struct ReservedAddress {
     filter: Option<Arc<dyn ConnectionFilter>>,
 }
 
-/// What an address is, once it is resolved.
+/// A resolved listen address.
 #[derive(Debug, Clone, PartialEq, Eq)]
 enum BindAddress {
     Tcp(SocketAddr),
     Unix(PathBuf),
 }
 
-/// Takes the address of one URL.
+/// Binds the address of one URL without listening yet.
 ///
-/// *Errors*: of the system, for instance "address in use"; nothing is held then.
+/// *Errors*: an operating system error, such as "address in use". Nothing stays bound in that case.
 pub fn reserve(url: &Endpoint) -> io::Result<ReservedAddress> {
     bind(url, place(url)?, SocketOptions::default())
 }
 
-/// Takes the addresses of several URLs. Two URLs of one address share it: TLS is distinguished from
-/// the rest by its first byte, as in etcd.
+/// Binds the addresses of several URLs. URLs with the same address share one socket, on which TLS
+/// is detected by the first byte, as in etcd.
 ///
-/// *Errors*: with the URL that cannot be had; nothing is held then.
+/// *Errors*: includes the URL that could not be bound. Nothing stays bound in that case.
 pub fn reserve_all(
     urls: &[Endpoint],
     options: SocketOptions,
@@ -81,7 +82,7 @@ fn place(url: &Endpoint) -> io::Result<BindAddress> {
     if url.is_unix() {
         return Ok(BindAddress::Unix(PathBuf::from(&url.host)));
     }
-    // Compat: Go takes either wildcard for all addresses of both families.
+    // Compat: Go treats either wildcard address as all addresses of both IP families.
     if url.is_wildcard() {
         return Ok(BindAddress::Tcp((Ipv6Addr::UNSPECIFIED, url.port).into()));
     }
@@ -96,7 +97,8 @@ fn bind(url: &Endpoint, at: BindAddress, options: SocketOptions) -> io::Result<R
     let socket = match &at {
         BindAddress::Tcp(address) => match bind_tcp(*address, options) {
             Ok(socket) => socket,
-            // Without IPv6, or with another program on that side of the port.
+            // Fall back to IPv4 if IPv6 is unavailable, or if another program uses the port on
+            // IPv6.
             Err(error) if url.host.parse::<Ipv4Addr>().is_ok() && address.is_ipv6() => {
                 let address = (Ipv4Addr::UNSPECIFIED, url.port).into();
                 let socket = bind_tcp(address, options)?;
@@ -117,21 +119,21 @@ fn bind(url: &Endpoint, at: BindAddress, options: SocketOptions) -> io::Result<R
     Ok(ReservedAddress { socket, at, url: url.text.clone(), plain: !secure, secure, filter: None })
 }
 
-/// The wildcard of IPv6 takes connections over IPv4 too.
+/// Binds a TCP socket. The IPv6 wildcard address also accepts IPv4 connections.
 fn bind_tcp(address: SocketAddr, options: SocketOptions) -> io::Result<Socket> {
     let domain = Domain::for_address(address);
     let socket = Socket::new(domain, Type::STREAM, Some(Protocol::TCP))?;
     if address.is_ipv6() && address.ip().is_unspecified() {
         socket.set_only_v6(false)?;
     }
-    // A member that was just stopped must be able to come back to its port.
+    // Set `SO_REUSEADDR`, so that a member that was just stopped can bind its port again.
     socket.set_reuse_address(true)?;
     socket.set_reuse_port(options.reuse_port)?;
     socket.bind(&address.into()).map_err(|error| gos_words(address, error))?;
     Ok(socket)
 }
 
-/// Go's error text, since operators search for it.
+/// Rewrites an "address in use" error with Go's message, because operators search for that text.
 fn gos_words(address: SocketAddr, error: io::Error) -> io::Error {
     if error.kind() != io::ErrorKind::AddrInUse {
         return error;
@@ -157,18 +159,19 @@ impl ReservedAddress {
         self.filter = Some(filter);
     }
 
-    /// Begins to listen without TLS. Must be called on a tokio runtime.
+    /// Starts listening without TLS. Must be called on a tokio runtime.
     ///
-    /// *Errors*: also when another process took the port meanwhile, and for a secure URL.
+    /// *Errors*: includes a port that another process has taken in the meantime, and a URL that
+    /// requires TLS.
     pub fn listen(self) -> io::Result<Listener> {
         self.listen_with(None, usize::MAX)
     }
 
-    /// Begins to listen. At most `connections_max` are open at a time; further ones wait in the
-    /// kernel. Must be called on a tokio runtime.
+    /// Starts listening. At most `connections_max` connections are open at a time; further
+    /// connections wait in the kernel's backlog. Must be called on a tokio runtime.
     ///
-    /// *Errors*: also when another process took the port meanwhile, and for a secure URL without
-    /// TLS.
+    /// *Errors*: includes a port that another process has taken in the meantime, and a TLS URL
+    /// without TLS settings.
     pub fn listen_with(
         self,
         tls: Option<&Arc<TlsSide>>,
@@ -198,15 +201,15 @@ impl ReservedAddress {
     }
 }
 
-/// Somewhere clients or peers come in.
+/// A listening socket for clients or peers.
 #[derive(Debug)]
 pub struct Listener {
     socket: ListenerSocket,
-    /// Whether connections in the clear are taken.
+    /// Whether plaintext connections are accepted.
     pub(crate) plain: bool,
-    /// The TLS of the others.
+    /// The TLS settings, if TLS connections are accepted.
     pub(crate) tls: Option<Arc<TlsSide>>,
-    /// The URL that it was reserved for.
+    /// The URL that the listener was bound for.
     pub(crate) url: String,
     /// The limit on open connections.
     pub(crate) connections_max: usize,
@@ -232,7 +235,8 @@ impl Drop for SocketFile {
 }
 
 impl Listener {
-    /// The address of a TCP listener. *Errors*: of a unix socket, which has none.
+    /// Returns the address of a TCP listener. *Errors*: the listener is a Unix socket, which has no
+    /// such address.
     pub fn local_addr(&self) -> io::Result<SocketAddr> {
         match &self.socket {
             ListenerSocket::Tcp(listener) => listener.local_addr(),
@@ -240,7 +244,7 @@ impl Listener {
         }
     }
 
-    /// As etcd shows it in its log: the address, or the file.
+    /// Returns the listener's address as etcd logs it: the TCP address, or the socket file.
     pub(crate) fn shown(&self) -> String {
         match self.local_addr() {
             Ok(address) => address.to_string(),
@@ -253,8 +257,8 @@ impl Listener {
         let local = stream.local_addr()?;
         let verdict = tokio::task::spawn_blocking(move || filter.check(remote, local)).await?;
         verdict.map_err(io::Error::other)?;
-        // Order: after the filter. If the connection was reset meanwhile, the filter may have
-        // judged a new connection between the same addresses.
+        // Order: check that the connection is still open after the filter has run. If it was reset
+        // in the meantime, the filter may have checked a new connection between the same addresses.
         stream.peer_addr().map(drop)
     }
 
@@ -274,21 +278,21 @@ impl Listener {
     }
 }
 
-/// An accepted connection, as the system hands it over.
+/// An accepted TCP or Unix socket connection.
 #[derive(Debug)]
 pub(crate) enum SocketStream {
     Tcp(TcpStream),
     Unix(UnixStream),
 }
 
-/// An accepted connection between two runtimes.
+/// An accepted connection that is being moved from one runtime to another.
 pub(crate) enum MovingStream {
     Tcp(std::net::TcpStream),
     Unix(std::os::unix::net::UnixStream),
 }
 
 impl MovingStream {
-    /// Goes on on the current runtime.
+    /// Registers the connection with the current runtime.
     pub(crate) fn arrive(self) -> io::Result<SocketStream> {
         Ok(match self {
             MovingStream::Tcp(stream) => SocketStream::Tcp(TcpStream::from_std(stream)?),
@@ -298,7 +302,7 @@ impl MovingStream {
 }
 
 impl SocketStream {
-    /// Leaves its runtime for another one.
+    /// Detaches the connection from its runtime, so that it can be moved to another.
     pub(crate) fn leave(self) -> io::Result<MovingStream> {
         Ok(match self {
             SocketStream::Tcp(stream) => MovingStream::Tcp(stream.into_std()?),
@@ -306,7 +310,7 @@ impl SocketStream {
         })
     }
 
-    /// The same socket for another runtime, to write to it there.
+    /// Duplicates the socket, so that another runtime can write to it.
     pub(crate) fn twin(&self) -> io::Result<MovingStream> {
         Ok(match self {
             SocketStream::Tcp(stream) => {
@@ -318,7 +322,7 @@ impl SocketStream {
         })
     }
 
-    /// Where it comes from; none for a unix socket.
+    /// Returns the remote address, or `None` for a Unix socket.
     pub(crate) fn remote(&self) -> Option<SocketAddr> {
         match self {
             SocketStream::Tcp(stream) => stream.peer_addr().ok().map(canonical),
@@ -326,7 +330,7 @@ impl SocketStream {
         }
     }
 
-    /// Where it came in; none for a unix socket.
+    /// Returns the local address, or `None` for a Unix socket.
     pub(crate) fn local(&self) -> Option<SocketAddr> {
         match self {
             SocketStream::Tcp(stream) => stream.local_addr().ok().map(canonical),
@@ -334,9 +338,10 @@ impl SocketStream {
         }
     }
 
-    /// Waits until there is something to read, and looks at its first byte.
+    /// Waits for input and peeks at its first byte.
     ///
-    /// *Shape*: none at the end of the stream. A unix socket's bytes cannot be looked at: 0.
+    /// *Shape*: `None` at the end of the stream. Always 0 for a Unix socket, which cannot be
+    /// peeked.
     pub(crate) async fn first_byte(&self) -> io::Result<Option<u8>> {
         match self {
             SocketStream::Tcp(stream) => {
@@ -349,13 +354,14 @@ impl SocketStream {
     }
 }
 
-/// An IPv4 client of a listener for both families has an IPv4 address, as certificates name it.
+/// Converts an IPv4-mapped IPv6 address from a dual-stack listener to plain IPv4, which is the form
+/// that certificates use.
 fn canonical(address: SocketAddr) -> SocketAddr {
     let ip: IpAddr = address.ip().to_canonical();
     if ip == address.ip() { address } else { SocketAddr::new(ip, address.port()) }
 }
 
-/// Hands a call to whichever it is.
+/// Forwards a call to the TCP or Unix stream.
 macro_rules! either {
     ($self:ident, $stream:ident => $call:expr) => {
         match $self.get_mut() {

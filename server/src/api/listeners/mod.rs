@@ -1,7 +1,7 @@
-//! The listeners of clients: what is accepted, how a stream ends, how serving stops.
+//! The client listeners: accepting connections, ending streams, and shutting down.
 //!
-//! Invariants: gRPC and HTTP/1.1 share a port; every connection and stream has its bounds from
-//! `limits`; when the member stops, streams end with a status that sends clients elsewhere.
+//! Invariants: gRPC and HTTP/1.1 share a port; every connection and stream is bounded by `limits`;
+//! when the member stops, streams end with a status that makes clients retry on another member.
 
 mod accept;
 mod buffered_socket;

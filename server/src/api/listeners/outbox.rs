@@ -1,8 +1,8 @@
-//! Bytes on their way to another thread, which writes them to their socket.
+//! A buffer that hands bytes to another thread, which writes them to the socket.
 //!
-//! Invariants: bytes leave in order; at most [`OUTBOX_BYTES_MAX`] wait; a write error is returned
-//! to the next caller; the task ends when its outbox is dropped.
-//! Must not know: what is sent.
+//! Invariants: bytes are sent in order; at most [`OUTBOX_BYTES_MAX`] bytes are pending; a write
+//! error is returned to the next caller; the writer task ends when its outbox is dropped. Must not
+//! know: the contents of the bytes.
 
 use std::io;
 use std::sync::Arc;
@@ -16,34 +16,34 @@ use tokio::sync::Notify;
 
 use super::listen::MovingStream;
 
-/// *Units*: bytes that may wait to be written, or be written at the moment.
+/// The maximum amount of data that is queued or being written. *Units*: bytes.
 const OUTBOX_BYTES_MAX: usize = 256 << 10;
 
-/// See the module's page.
+/// A bounded queue of outgoing bytes that a task on another runtime writes to the socket.
 #[derive(Debug)]
 pub(super) struct Outbox(Arc<SharedOutbox>);
 
 #[derive(Debug, Default)]
 struct SharedOutbox {
     state: Mutex<OutboxState>,
-    /// Something was put in, or nothing will be any more.
+    /// Notifies the writer when bytes are added or the outbox is dropped.
     changed: Notify,
 }
 
 #[derive(Debug, Default)]
 struct OutboxState {
     waiting: BytesMut,
-    /// Those that wait and those that are being written.
+    /// The number of bytes that are queued or being written.
     unwritten_bytes: usize,
-    /// The task that waits for room, or for the last byte to be written.
+    /// The task that is waiting for buffer space, or for the last byte to be written.
     waker: Option<Waker>,
     is_dropped: bool,
-    /// Why nothing more can be written.
+    /// The error that stopped the writer, if any.
     failure: Option<io::ErrorKind>,
 }
 
 impl Outbox {
-    /// Opens one whose bytes a task of this runtime writes.
+    /// Creates an outbox and spawns its writer task on `runtime`.
     pub(super) fn open(stream: MovingStream, runtime: &Handle) -> Self {
         let shared = Arc::<SharedOutbox>::default();
         let writer = OutboxWriter(Arc::clone(&shared));
@@ -54,12 +54,12 @@ impl Outbox {
         Outbox(shared)
     }
 
-    /// Whether everything was written.
+    /// Returns whether all queued bytes have been written.
     pub(super) fn is_empty(&self) -> bool {
         self.0.state.lock().unwritten_bytes == 0
     }
 
-    /// Takes as many of the bytes as there is room for.
+    /// Queues as many of the bytes as fit, and returns their number.
     pub(super) fn poll_put(
         &self,
         context: &Context<'_>,
@@ -112,11 +112,11 @@ impl Drop for Outbox {
     }
 }
 
-/// The other end of an outbox.
+/// The consumer side of an outbox, which writes the queued bytes to the socket.
 struct OutboxWriter(Arc<SharedOutbox>);
 
 impl OutboxWriter {
-    /// Writes until the outbox is dropped. *Errors*: the connection's.
+    /// Writes queued bytes until the outbox is dropped. *Errors*: the connection failed.
     async fn run(&self, stream: MovingStream) -> io::Result<()> {
         let mut stream = stream.arrive()?;
         loop {
@@ -166,7 +166,8 @@ impl OutboxWriter {
 }
 
 impl Drop for OutboxWriter {
-    /// Also when its runtime ends.
+    /// Marks the outbox as failed, including when the writer is dropped because its runtime shuts
+    /// down.
     fn drop(&mut self) {
         self.fail(io::ErrorKind::BrokenPipe);
     }

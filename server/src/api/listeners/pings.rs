@@ -1,10 +1,9 @@
 //! Limits client pings: a client that pings too often gets GOAWAY and is disconnected.
 //!
 //! Invariants: only frame headers are inspected, and frames are never changed; GOAWAY is sent
-//! between two of our own frames, after the answer to the last ping; the client then has at most
-//! [`LINGER`] to close.
-//! *Source*: grpc-go's enforcement policy, which etcd sets with `--grpc-keepalive-min-time`.
-//! Must not know: gRPC, what a stream is about.
+//! between two server frames, after the acknowledgement of the last ping; the client then has at
+//! most [`LINGER`] to close. *Source*: grpc-go's enforcement policy, which etcd sets with
+//! `--grpc-keepalive-min-time`. Must not know: gRPC, the contents of a stream.
 
 use std::collections::HashSet;
 use std::io;
@@ -17,22 +16,23 @@ use tokio::time::{Instant, Sleep};
 
 use super::frames::{DATA, Frame, Frames, HEADERS, PING, PREFACE_BYTES, RST_STREAM};
 
-/// Without a stream there is no reason to ping more often. *Source*: grpc-go.
+/// The minimum interval between pings on a connection without open streams. *Source*: grpc-go.
 const WITHOUT_STREAM: Duration = Duration::from_secs(2 * 60 * 60);
-/// So many pings that came too early are forgiven. *Source*: grpc-go.
+/// The number of too-early pings that are tolerated. *Source*: grpc-go.
 const STRIKES_MAX: u32 = 2;
 /// How long a client may take to close after GOAWAY. *Source*: grpc-go.
 const LINGER: Duration = Duration::from_secs(1);
 const GOAWAY: u8 = 7;
 const ENHANCE_YOUR_CALM: u32 = 11;
-/// What clients look for: they ping half as often then. *Source*: gRPC's keepalive guide.
+/// The GOAWAY debug data that makes clients double their ping interval. *Source*: gRPC's keepalive
+/// guide.
 const REASON: &[u8; 14] = b"too_many_pings";
 
 /// An HTTP/2 connection whose pings are counted.
 #[derive(Debug)]
 pub(super) struct GuardedConnection<I> {
     connection: I,
-    /// None where any number of pings is served.
+    /// The ping limiter, or `None` if pings are unlimited.
     guard: Option<Box<PingGuard>>,
 }
 
@@ -44,19 +44,21 @@ struct PingGuard {
     farewell: GoAwayStage,
 }
 
-/// Where a connection is on its way out.
+/// The progress of closing a connection with GOAWAY.
 #[derive(Debug)]
 enum GoAwayStage {
-    /// It stays.
+    /// The connection is not being closed.
     None,
-    /// So many bytes of the last frame were written.
+    /// The GOAWAY frame is being sent, and this many of its bytes have been written.
     Saying(usize),
-    /// All is said; the other side has until then to hang up.
+    /// The GOAWAY frame has been sent, and the client has until this timer fires to close the
+    /// connection.
     Said(Pin<Box<Sleep>>),
 }
 
 impl<I> GuardedConnection<I> {
-    /// Counts pings that come sooner than `min_time` after each other; none to serve them all.
+    /// Wraps a connection and counts pings that arrive less than `min_time` apart. `None` disables
+    /// the limit.
     pub(super) fn new(connection: I, min_time: Option<Duration>) -> Self {
         let guard = min_time.map(|min_time| {
             Box::new(PingGuard {
@@ -70,13 +72,14 @@ impl<I> GuardedConnection<I> {
     }
 }
 
-/// What is known of the pings of one connection.
+/// The ping enforcement state of one connection.
 #[derive(Debug)]
 struct Pings {
     min_time: Duration,
     last: Option<Instant>,
     strikes: u32,
-    /// Something was sent since the last ping: the next one is welcome.
+    /// Whether the server has sent headers or data since the last ping, in which case the next ping
+    /// is always allowed.
     answered: bool,
     streams: HashSet<u32>,
     last_stream: u32,
@@ -88,10 +91,11 @@ impl Pings {
         Pings { min_time, last: None, strikes: 0, answered: false, streams, last_stream: 0 }
     }
 
-    /// A frame of the client; whether it was one ping too many.
+    /// Records a frame from the client. Returns whether it is a ping that exceeds the limit.
     fn received(&mut self, frame: Frame) -> bool {
         match frame.kind {
-            // Trailers of a stream that is open already open none.
+            // A HEADERS frame on an existing stream carries trailers and does not open a new
+            // stream.
             HEADERS if frame.stream > self.last_stream => {
                 self.last_stream = frame.stream;
                 self.streams.insert(frame.stream);
@@ -103,7 +107,7 @@ impl Pings {
         false
     }
 
-    /// A frame of ours.
+    /// Records a frame sent by the server.
     fn sent(&mut self, frame: Frame) {
         let ends = match frame.kind {
             HEADERS | DATA => {
@@ -130,7 +134,7 @@ impl Pings {
         self.strikes > STRIKES_MAX
     }
 
-    /// The last frame that such a client gets.
+    /// Returns the GOAWAY frame for a client that pings too often.
     fn farewell(&self) -> [u8; 31] {
         let mut frame = [0; 31];
         frame[2] = 8 + REASON.len() as u8;
@@ -178,7 +182,7 @@ impl PingGuard {
         ready!(Pin::new(&mut *connection).poll_flush(context))?;
         ready!(Pin::new(&mut *connection).poll_shutdown(context))?;
         self.farewell = GoAwayStage::Said(Box::pin(tokio::time::sleep(LINGER)));
-        // Reading was suspended until now.
+        // Wake the task, because reading was suspended while GOAWAY was being sent.
         context.waker().wake_by_ref();
         Poll::Ready(Ok(()))
     }
@@ -219,7 +223,8 @@ impl<I: AsyncRead + Unpin> AsyncRead for GuardedConnection<I> {
                 guard.received(&buffer.filled()[before..]);
                 Poll::Ready(Ok(()))
             }
-            // The ping that was one too many is being answered; flushing that goes on from here.
+            // Suspend reading while the offending ping is acknowledged. Flushing that
+            // acknowledgement sends GOAWAY and resumes reading.
             GoAwayStage::Saying(_) => Poll::Pending,
             GoAwayStage::Said(patience) => poll_linger(&mut this.connection, patience, context),
         }
@@ -349,7 +354,7 @@ mod tests {
         guarded.read_exact(&mut read).await.expect("handed on");
         let mut ack = ping;
         ack[4] = 1;
-        // Half a frame is flushed: GOAWAY has to wait for its end.
+        // Flush half a frame at a time. GOAWAY must wait for the end of the frame.
         for half in [&ack[..5], &ack[5..]] {
             guarded.write_all(half).await.expect("room");
             guarded.flush().await.expect("flushed");

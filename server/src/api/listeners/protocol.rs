@@ -20,7 +20,7 @@ pub(super) enum Protocol {
     Http2,
 }
 
-/// Reads until the protocol is known.
+/// Reads from the connection until its first bytes show whether it uses HTTP/1 or HTTP/2.
 pub(super) async fn detect<I: AsyncRead + Unpin>(
     mut connection: I,
 ) -> io::Result<(PeekedConnection<I>, Protocol)> {

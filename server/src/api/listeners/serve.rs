@@ -1,4 +1,4 @@
-//! Accepting and serving until the member stops.
+//! Accepts and serves client connections until the member stops.
 
 use std::io;
 use std::pin::pin;
@@ -25,12 +25,12 @@ use crate::api::dispatch::{Dispatch, PortServices};
 use crate::api::grpc::response::DispatchFuture;
 use crate::member::Member;
 
-/// Serves gRPC and HTTP to clients (gRPC alone when HTTP has listeners of its own); returns when
-/// the member has stopped and open calls have ended.
+/// Serves gRPC and HTTP to clients, or only gRPC if HTTP has its own listeners. Returns when the
+/// member has stopped and all open calls have ended.
 ///
 /// *Errors*: only fatal server errors; errors of single connections are not returned.
 ///
-/// Connections are served by these runtimes, given to them in turns.
+/// Connections are distributed round-robin over `runtimes`.
 pub async fn serve_clients(
     member: Arc<Member>,
     listeners: Vec<Listener>,
@@ -39,7 +39,7 @@ pub async fn serve_clients(
     cut_after_stop(&member, accept_clients(Arc::clone(&member), listeners, &runtimes)).await
 }
 
-/// Serves HTTP alone to clients; returns as [`serve_clients`] does.
+/// Serves only HTTP to clients. Returns under the same conditions as [`serve_clients`].
 pub async fn serve_client_http(
     member: Arc<Member>,
     listeners: Vec<Listener>,
@@ -111,9 +111,10 @@ async fn serve_here(
     Ok(())
 }
 
-/// Serves the connections of one runtime; returns when the member has stopped and all have closed.
+/// Serves the connections of one runtime. Returns when the member has stopped and all connections
+/// have closed.
 ///
-/// *Cancellation*: cuts the connections.
+/// *Cancellation*: closes the connections immediately.
 async fn serve_connections(
     member: Arc<Member>,
     dispatch: Dispatch,
@@ -132,7 +133,7 @@ async fn serve_connections(
             }
         }
     }
-    // This closes the listeners.
+    // Dropping the stream of incoming connections closes the listeners.
     drop(accepted);
     while connections.join_next().await.is_some() {}
 }
@@ -191,7 +192,8 @@ async fn wait_for_stop(member: &Member) {
     drop(member.stopped().wait_for(|stopped| *stopped).await);
 }
 
-/// Compat: etcd's lines, one for each listener and kind.
+/// Logs that the listeners are serving clients. Compat: these are etcd's log lines, one per
+/// listener and per mode (plain or TLS).
 fn say_open(listeners: &[Listener], traffic: &str) {
     for listener in listeners {
         let address = listener.shown();

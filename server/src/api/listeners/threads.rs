@@ -1,9 +1,9 @@
-//! The threads that serve clients. A connection stays on the one that it was given to.
+//! The threads that serve clients. Each connection stays on the thread that it was assigned to.
 //!
-//! One thread then reads, handles and answers a call, and no other thread has to wake it for a
-//! frame. That halves the cost of the cheapest call.
+//! A single thread therefore reads a call, handles it and writes the response, without cross-thread
+//! wakeups for each frame. This halves the cost of the cheapest call.
 //!
-//! Must not know: what is served.
+//! Must not know: which services the threads run.
 
 use std::io;
 use std::num::NonZero;
@@ -12,36 +12,39 @@ use std::sync::Arc;
 use tokio::runtime::{Builder, Handle};
 use tokio::sync::oneshot;
 
-/// More threads than this share too much to help.
+/// The maximum number of client threads. With more threads, contention on shared state cancels the
+/// gain.
 const THREADS_MAX: usize = 8;
-/// After so many steps of its tasks a thread looks who else wrote to it. A step may send a piece of
-/// a long answer: with tokio's own number, 61, a small request would wait for as many.
+/// The number of task polls after which a thread checks for I/O events. Each poll may send a chunk
+/// of a large response, so with Tokio's default of 61 a small request could wait behind 61 chunks.
 const STEPS_UNHEARD_MAX: u32 = 8;
 
-/// The thread that writes long answers.
+/// The name of the thread that writes large responses.
 const LONG_ANSWERS: &str = "long-answers";
-/// How far long work stands behind short work where both want a processor: by this it gets a third
-/// of the time that the other gets (sched(7)).
+/// The nice value of threads that do long-running work. When they compete with other threads for a
+/// CPU, they get a third of the time that the others get (sched(7)).
 #[cfg(target_os = "linux")]
 const LONG_WORK_NICENESS: i32 = 5;
 
-/// Puts the current thread behind those that answer small requests.
+/// Lowers the priority of the current thread below that of the threads that handle small requests.
 fn give_way() {
-    // Elsewhere it would be the whole process.
+    // Only on Linux is the nice value per thread. On other systems it would affect the whole
+    // process.
     #[cfg(target_os = "linux")]
     if let Err(error) = rustix::process::nice(LONG_WORK_NICENESS) {
         tracing::debug!(%error, "long work runs beside short work");
     }
 }
 
-/// The threads; they end with this value, and with them every connection that is left.
+/// The threads that serve clients. Dropping this value stops them and closes all remaining
+/// connections.
 #[derive(Debug)]
 pub struct ClientThreads {
     runtimes: ClientRuntimes,
     _stop: Vec<oneshot::Sender<()>>,
 }
 
-/// Where connections are served, and where their long answers are written.
+/// The runtimes that serve connections, and the runtime that writes large responses.
 #[derive(Debug, Clone)]
 pub struct ClientRuntimes {
     pub(super) serving: Arc<[Handle]>,
@@ -49,7 +52,7 @@ pub struct ClientRuntimes {
 }
 
 impl ClientRuntimes {
-    /// The current runtime for everything.
+    /// Uses the current runtime both for serving and for writing large responses.
     ///
     /// *Panics*: if called outside a runtime.
     #[must_use]
@@ -60,9 +63,9 @@ impl ClientRuntimes {
 }
 
 impl ClientThreads {
-    /// Starts one for each processor, but at least two, and one that writes long answers.
+    /// Starts one client thread per CPU (at least two), plus a thread that writes large responses.
     ///
-    /// *Errors*: the system gives no thread.
+    /// *Errors*: the operating system cannot create a thread.
     pub fn start() -> io::Result<Self> {
         let processors = std::thread::available_parallelism().map_or(2, NonZero::get);
         let started: io::Result<Vec<_>> =
@@ -73,7 +76,7 @@ impl ClientThreads {
         Ok(Self { runtimes: ClientRuntimes { serving: serving.into(), writing }, _stop: stop })
     }
 
-    /// The runtimes of the threads.
+    /// Returns handles to the runtimes of the client threads.
     pub fn runtimes(&self) -> ClientRuntimes {
         self.runtimes.clone()
     }
@@ -81,7 +84,8 @@ impl ClientThreads {
 
 fn start_one(name: &'static str) -> io::Result<(Handle, oneshot::Sender<()>)> {
     let mut runtime = Builder::new_current_thread();
-    // Tokio starts threads for what takes long: large reads, hashes, passwords.
+    // Tokio starts extra threads for long-running work: large reads, hashes and password checks.
+    // They run at a lower priority.
     let runtime = runtime.enable_all().event_interval(STEPS_UNHEARD_MAX).on_thread_start(give_way);
     let runtime = runtime.build()?;
     let handle = runtime.handle().clone();
@@ -90,7 +94,7 @@ fn start_one(name: &'static str) -> io::Result<(Handle, oneshot::Sender<()>)> {
         if name == LONG_ANSWERS {
             give_way();
         }
-        // An error means that the owner is gone: a stop as well.
+        // An error means that the sender was dropped, which also stops the thread.
         drop(runtime.block_on(stopped));
         runtime.shutdown_background();
     })?;

@@ -60,7 +60,7 @@ fn write_messages(
     page.counter(&name, &format!("Bytes of the {help}"), bytes);
 }
 
-/// Writes the series of etcd's that are about one RPC.
+/// Writes the etcd metrics that cover a single RPC.
 fn write_own(calls: &[Arc<CallCounts>], page: &mut MetricsPage) {
     for call in calls {
         if let Some((own, times)) = &call.own {

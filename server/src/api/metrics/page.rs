@@ -1,8 +1,8 @@
-//! Writes series in Prometheus' text format 0.0.4, the one that etcd answers with.
+//! Writes metrics in Prometheus' text format 0.0.4, which etcd also uses.
 //!
 //! Invariants: one `# HELP` and `# TYPE` per family, with the family's full name; labels in the
-//! order in which they are given; values are plain numbers.
-//! Must not know: where a number comes from.
+//! order in which they are given; values are plain numbers. Must not know: where a number comes
+//! from.
 
 use std::fmt::{Display, Write as _};
 
@@ -11,37 +11,37 @@ use crate::metrics::histogram::HistogramSnapshot;
 /// A label's name and value.
 pub(super) type Label<'a> = (&'a str, &'a str);
 
-/// A page under way.
+/// A metrics page that is being written.
 #[derive(Debug)]
 pub(super) struct MetricsPage(String);
 
 impl MetricsPage {
-    /// An empty page.
+    /// Creates an empty page.
     pub(super) fn new() -> Self {
         MetricsPage(String::with_capacity(256 * 1024))
     }
 
-    /// The finished text.
+    /// Returns the text of the finished page.
     pub(super) fn into_text(self) -> String {
         self.0
     }
 
-    /// One series without labels, of the type `gauge`.
+    /// Writes a gauge without labels.
     pub(super) fn gauge(&mut self, name: &str, help: &str, value: impl Display) {
         self.family(name, help, "gauge").sample("", &[], value);
     }
 
-    /// One series without labels, of the type `counter`; by custom the name ends in `_total`.
+    /// Writes a counter without labels. By convention, its name ends in `_total`.
     pub(super) fn counter(&mut self, name: &str, help: &str, value: impl Display) {
         self.family(name, help, "counter").sample("", &[], value);
     }
 
-    /// One histogram without labels.
+    /// Writes a histogram without labels.
     pub(super) fn histogram(&mut self, name: &str, help: &str, snapshot: &HistogramSnapshot) {
         self.family(name, help, "histogram").histogram(&[], snapshot);
     }
 
-    /// Begins a family of series. A family without samples is not shown at all.
+    /// Starts a metric family. A family without samples is omitted from the page.
     pub(super) fn family<'a>(
         &'a mut self,
         name: &'a str,
@@ -52,7 +52,7 @@ impl MetricsPage {
     }
 }
 
-/// A family of series.
+/// A writer for the samples of one metric family.
 pub(super) struct Family<'a> {
     page: &'a mut MetricsPage,
     name: &'a str,
@@ -62,7 +62,7 @@ pub(super) struct Family<'a> {
 }
 
 impl Family<'_> {
-    /// One sample; `suffix` follows the family's name.
+    /// Writes one sample. `suffix` is appended to the family's name.
     pub(super) fn sample(&mut self, suffix: &str, labels: &[Label<'_>], value: impl Display) {
         let Family { name, help, kind, .. } = *self;
         let text = &mut self.page.0;
@@ -84,7 +84,7 @@ impl Family<'_> {
         writeln!(text, " {value}").expect("a String takes everything");
     }
 
-    /// The buckets, the sum and the count of one histogram.
+    /// Writes the buckets, the sum and the count of one histogram.
     pub(super) fn histogram(&mut self, labels: &[Label<'_>], snapshot: &HistogramSnapshot) {
         let mut below = 0;
         for (bound, count) in &snapshot.buckets {

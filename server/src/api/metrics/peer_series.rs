@@ -1,7 +1,7 @@
-//! The series about the other members, one sample for each from the first scrape on.
+//! The metrics about other members. Each peer has a sample from the first scrape on.
 //!
-//! Compat: etcd's names and labels; bytes are those of the messages. Must not know: the text
-//! format.
+//! Compat: the names and labels are etcd's; byte counts are the encoded message sizes. Must not
+//! know: the text format.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -11,7 +11,7 @@ use crate::member::Member;
 use crate::metrics::histogram::HistogramSnapshot;
 use crate::metrics::peers::PeerMeter;
 
-/// Another member: its id in hexadecimal, and its numbers.
+/// A peer's member ID in hexadecimal, and its counters.
 type PeerNumbers = (String, Arc<PeerMeter>);
 
 /// Writes the metrics of peers.
@@ -69,7 +69,7 @@ fn traffic(peers: &[PeerNumbers], page: &mut MetricsPage) {
     each_histogram(page, (name, help), peers, |meter| meter.round_trips.snapshot());
     let unanswered = |meter: &PeerMeter| {
         let answered: u64 = meter.round_trips.snapshot().buckets.iter().map(|(_, n)| n).sum();
-        // One may be on its way.
+        // Subtract one, because a heartbeat may still be in flight.
         load(&meter.heartbeats).saturating_sub(answered + 1)
     };
     let lost: u64 = peers.iter().map(|(_, meter)| unanswered(meter)).sum();

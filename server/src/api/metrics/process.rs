@@ -1,31 +1,32 @@
 //! Process metrics from the operating system. Linux only.
 
-/// Numbers of this process.
+/// Resource usage statistics of this process.
 #[derive(Debug, Clone, Copy, PartialEq)]
 pub(crate) struct ProcessStats {
     pub(crate) cpu_seconds: f64,
     pub(crate) resident_bytes: u64,
     pub(crate) virtual_bytes: u64,
     pub(crate) virtual_bytes_max: u64,
-    /// Counted for the whole network namespace, as every Go program reports them.
+    /// The bytes received by the whole network namespace, which is also what Go programs report.
     pub(crate) received_bytes: u64,
     pub(crate) sent_bytes: u64,
     pub(crate) open_fds: u64,
     pub(crate) max_fds: u64,
-    /// Seconds since 1970.
+    /// The start time of the process, as Unix time in seconds.
     pub(crate) start_time_s: f64,
 }
 
-/// Linux reports times in hundredths of a second and memory in pages; both are fixed in its ABI
-/// on the machines we run on.
+/// Linux reports times in hundredths of a second and memory in pages. Both units are fixed by its
+/// ABI on the supported machines.
 const TICKS_PER_SECOND: f64 = 100.0;
 const PAGE_BYTES: u64 = 4096;
 
 impl ProcessStats {
-    /// Reads the numbers; `None` where there is no `/proc`.
+    /// Reads the statistics, or returns `None` on a system without `/proc`.
     pub(crate) fn read() -> Option<Self> {
         let stat = std::fs::read_to_string("/proc/self/stat").ok()?;
-        // The name in parentheses may hold spaces; fields are counted after it, from the third.
+        // The process name in parentheses may contain spaces, so parse the fields after it,
+        // starting with field 3.
         let fields: Vec<&str> = stat.rsplit_once(')')?.1.split_whitespace().collect();
         let field = |number: usize| fields.get(number - 3)?.parse::<u64>().ok();
         let boot = boot_time_s().unwrap_or(0.0);
@@ -45,7 +46,7 @@ impl ProcessStats {
     }
 }
 
-/// What this process was started with; empty where there is no `/proc`.
+/// Returns the command line of this process, or an empty list on a system without `/proc`.
 pub(crate) fn command_line() -> Vec<String> {
     let line = std::fs::read("/proc/self/cmdline").unwrap_or_default();
     let words = line.strip_suffix(&[0]).unwrap_or(&line).split(|byte| *byte == 0);
@@ -57,14 +58,15 @@ fn boot_time_s() -> Option<f64> {
     stat.lines().find_map(|line| line.strip_prefix("btime "))?.trim().parse().ok()
 }
 
-/// The limit in force, by its name.
+/// Returns the soft resource limit with the given name.
 fn limit(name: &str) -> Option<u64> {
     let limits = std::fs::read_to_string("/proc/self/limits").ok()?;
     let values = limits.lines().find_map(|line| line.strip_prefix(name))?;
     values.split_whitespace().next()?.parse().ok()
 }
 
-/// Received and sent: a line of names, and one of numbers.
+/// Returns the bytes received and sent. `/proc/self/net/netstat` has a line of names followed by a
+/// line of values.
 fn network_bytes() -> Option<(u64, u64)> {
     let counts = std::fs::read_to_string("/proc/self/net/netstat").ok()?;
     let mut lines = counts.lines().filter_map(|line| line.strip_prefix("IpExt:"));

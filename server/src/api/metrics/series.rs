@@ -1,7 +1,7 @@
-//! The series of one member, read from its rooms when they are asked for.
+//! The metrics of one member, read from its components at scrape time.
 //!
-//! Compat: names, labels, types and meanings are etcd's, also where a custom is broken: some of
-//! its `_total` are gauges. Must not know: the text format.
+//! Compat: names, labels, types and meanings are etcd's, even where they break conventions: some of
+//! etcd's `_total` metrics are gauges. Must not know: the text format.
 
 use std::sync::atomic::{AtomicU64, Ordering};
 
@@ -103,7 +103,7 @@ fn versions(member: &Member, page: &mut MetricsPage) {
     let id = format!("{:x}", member.ids().member_id);
     add_info("etcd_server_id", "This member's id", "server_id", &id);
     add_info("etcd_server_version", "The version spoken", "server_version", ETCD_VERSION);
-    // Compat: etcd shows it without the last number.
+    // Compat: etcd reports the cluster version without the patch number.
     let cluster = CLUSTER_VERSION.rsplit_once('.').map_or(CLUSTER_VERSION, |(minor, _)| minor);
     add_info("etcd_cluster_version", "The cluster version", "cluster_version", cluster);
     add_info("engram_build_info", "Our own version", "version", ENGRAM_VERSION);
@@ -233,7 +233,8 @@ fn gates(member: &Member, page: &mut MetricsPage) {
     }
 }
 
-/// Compat: a page counts itself when it is finished, and none has ever failed.
+/// Writes the metrics about scrapes. Compat: a scrape is counted after it finishes, and always with
+/// status 200.
 fn scrapes(member: &Member, page: &mut MetricsPage) {
     let under_way = load(&member.metrics().scrapes_under_way);
     let help = "Pages of metrics that are being written";

@@ -1,4 +1,4 @@
-//! etcd's Auth service: users, roles, permissions, the switch, and tokens for passwords.
+//! etcd's Auth service: users, roles, permissions, enabling and disabling auth, and password login.
 //!
 //! Invariants: changes go through the log and reads are linearizable, as in etcd; passwords leave
 //! this service only as hashes.
@@ -22,7 +22,8 @@ pub(crate) struct AuthService(pub(crate) Arc<Member>);
 impl AuthService {
     async fn change(&self, caller: &Caller, command: Command) -> Result<Header, Status> {
         let (member, caller) = (Arc::clone(&self.0), caller.clone());
-        // A task of its own logs the change even if the client disconnects meanwhile.
+        // A separate task ensures that the change is logged even if the client disconnects
+        // meanwhile.
         let proposal = tokio::spawn(async move {
             let change = AuthChange::of(&command);
             let result = member.propose(&caller, command).await.map(drop);
@@ -33,7 +34,7 @@ impl AuthService {
         Ok(Some(self.0.header()))
     }
 
-    /// The current users and roles, if the caller may make this call.
+    /// Authorizes the call and returns the current users and roles.
     async fn read(&self, caller: &Caller, call: Call<'_>) -> Result<AuthState, Status> {
         self.0.read_index().await.map_err(ServeError::from)?;
         self.0.authorize(caller, call).await?;
@@ -43,7 +44,8 @@ impl AuthService {
 
 type Header = Option<pb::ResponseHeader>;
 
-/// The RPCs that are one command and answer with a header alone.
+/// Implements the Auth service. Generates the RPCs that propose one command and respond with only a
+/// header.
 macro_rules! auth_service {
     ($($method:ident, $request:ident, $response:ident, $command:ident;)+ => $($rest:tt)+) => {
         #[tonic::async_trait]
@@ -80,7 +82,8 @@ auth_service! {
         request: Request<pb::AuthUserAddRequest>,
     ) -> Result<Answer<pb::AuthUserAddResponse>, Status> {
         let (caller, mut request) = (Caller::of(&request), request.into_inner());
-        // Order: hashing is work that only root may ask for.
+        // Order: authorize first, because password hashing is expensive and only root may trigger
+        // it.
         self.0.authorize_proposal(&caller, Call::Administration).await?;
         self.0.hash_new_user(&mut request).await?;
         let header = self.change(&caller, Command::AuthUserAdd(request)).await?;
@@ -148,7 +151,8 @@ auth_service! {
         let (caller, request) = (Caller::of(&request), request.into_inner());
         let state = self.read(&caller, Call::RoleGet(&request.role)).await?;
         let role = state.role(&request.role).ok_or(ServeError::Etcd(EtcdError::RoleNotFound))?;
-        // Compat: what was granted to the root role does not count: it may do everything.
+        // Compat: the root role is reported with full access, regardless of the permissions granted
+        // to it.
         let perm = match request.role == ROOT {
             true => vec![everything()],
             false => role.key_permission.clone(),
@@ -174,7 +178,7 @@ fn everything() -> proto::authpb::Permission {
     }
 }
 
-/// Names came as text.
+/// Converts a stored name to a string. Nothing is lost, because names were received as UTF-8.
 fn lossless(name: &[u8]) -> String {
     String::from_utf8_lossy(name).into_owned()
 }

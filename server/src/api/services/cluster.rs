@@ -1,4 +1,4 @@
-//! etcd's Cluster service: the list of members, and its changes.
+//! etcd's Cluster service: listing, adding, removing, updating and promoting members.
 
 use std::sync::Arc;
 
@@ -34,7 +34,8 @@ impl ClusterService {
     }
 }
 
-/// Compat: etcd hands this one error out in its clients' form, which has no code on the wire.
+/// Converts a membership error to a status. Compat: etcd returns the "not enough started members"
+/// error in its client-side form, which has the code UNKNOWN on the wire.
 fn refusal(error: ServeError) -> Status {
     match error {
         ServeError::Etcd(error @ EtcdError::MemberNotEnoughStarted) => {
@@ -50,7 +51,7 @@ impl Cluster for ClusterService {
         &self,
         request: Request<pb::MemberAddRequest>,
     ) -> Result<Answer<pb::MemberAddResponse>, Status> {
-        // Compat: etcd parses them before it checks permissions.
+        // Compat: etcd parses the peer URLs before it checks permissions.
         membership::read_peer_urls(&request.get_ref().peer_urls).map_err(status)?;
         match self.change(request, Question::MemberAdd).await? {
             Answered::MemberAdd(answer) => {

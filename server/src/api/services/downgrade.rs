@@ -1,7 +1,7 @@
-//! Maintenance.Downgrade: what etcd's operators ask before they go back by one minor version.
+//! Maintenance.Downgrade, which etcd operators call before they roll back by one minor version.
 //!
-//! The job is noted in the state and shown by Status. Nothing else follows from it: the files are
-//! Engram's own, and the way back to etcd is a snapshot.
+//! The downgrade job is recorded in the state and reported by Status. It has no other effect: the
+//! data files are in Engram's own format, and migrating back to etcd is done with a snapshot.
 
 use proto::etcdserverpb::downgrade_request::DowngradeAction;
 use proto::etcdserverpb::{DowngradeRequest, DowngradeResponse};
@@ -12,10 +12,10 @@ use tonic::Status;
 use super::status::status;
 use crate::member::Member;
 
-/// The version that all members agree on: major and minor.
+/// The major and minor number of the cluster version.
 const CLUSTER_VERSION: (u64, u64) = (3, 7);
 
-/// Answers a request whose caller was allowed to ask.
+/// Handles a downgrade request that has already been authorized.
 pub(crate) async fn downgrade(
     member: &Member,
     request: &DowngradeRequest,
@@ -31,7 +31,7 @@ pub(crate) async fn downgrade(
             let target_version = check_target(&request.version).map_err(status)?;
             note(member, Downgrade { enabled: true, target_version }).await?;
         }
-        // Compat: without a job etcd only writes a warning into its log.
+        // Compat: cancelling without an active downgrade succeeds; etcd only logs a warning.
         Ok(DowngradeAction::Cancel) => note(member, Downgrade::default()).await?,
         Err(_) => return Err(Status::unknown("etcdserver: unknown method")),
     }
@@ -45,7 +45,8 @@ async fn note(member: &Member, downgrade: Downgrade) -> Result<(), Status> {
     Ok(())
 }
 
-/// The target as etcd shows it: exactly one minor version lower, its patch version left out.
+/// Checks that the target is exactly one minor version lower, and returns it as etcd reports it,
+/// with patch version 0.
 fn check_target(version: &str) -> Result<String, EtcdError> {
     let wrong = EtcdError::WrongDowngradeVersionFormat;
     let release = version.split(['-', '+']).next().unwrap_or_default();

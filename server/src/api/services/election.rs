@@ -1,5 +1,5 @@
-//! etcd's Election service: the leader of a name is the first entry in its queue, and publishes its
-//! value there.
+//! etcd's Election service. The leader of an election is the first key in its queue, and publishes
+//! its value in that key.
 
 use std::pin::Pin;
 use std::sync::Arc;
@@ -105,13 +105,13 @@ async fn resign(
 ) -> Result<ResignResponse, Status> {
     let (client, request) = OwnClient::of(member, request);
     let (place, lease) = place_of(request.leader)?;
-    // Compat: etcd opens a session first, with a new lease for a caller that names none.
+    // Compat: etcd opens a session first, which grants a new lease if the caller gives none.
     client.session(lease).await?;
     let left = place.leave(&client).await?;
     Ok(ResignResponse { header: left.header })
 }
 
-/// The place and the lease that a caller says it leads with.
+/// Returns the queue key and the lease from the leader key in a request.
 fn place_of(leader: Option<LeaderKey>) -> Result<(QueuePlace, i64), Status> {
     let leader = leader.ok_or_else(|| Status::unknown("\"leader\" field must be provided"))?;
     Ok((QueuePlace { key: leader.key, made_at: leader.rev }, leader.lease))
@@ -135,9 +135,9 @@ struct Words {
 }
 
 enum At {
-    /// The leader is unknown.
+    /// The leader is unknown and must be looked up.
     Looking,
-    /// There was no leader; the first candidate wins.
+    /// There is no leader. Watches for the first candidate, which wins.
     Nobody(OwnWatch),
     /// Watches the leader's value until its key is deleted.
     Led(OwnWatch),
@@ -146,7 +146,8 @@ enum At {
 type ObserveStep = Option<(Result<LeaderResponse, Status>, Option<LeaderStream>)>;
 
 impl LeaderStream {
-    /// Compat: etcd ends the stream without an error when it cannot go on reading.
+    /// Returns the next item of the Observe stream. Compat: etcd ends the stream without an error
+    /// when it cannot continue reading.
     async fn step(stream: Option<Self>) -> ObserveStep {
         let mut stream = stream?;
         tokio::select! {
@@ -194,7 +195,7 @@ impl Words {
         }
     }
 
-    /// From here on this leader is listened to.
+    /// Starts watching the key of this leader, and returns the response unchanged.
     async fn follow(&mut self, leader: LeaderResponse) -> LeaderResponse {
         let key = leader.kv.as_ref().map(|kv| kv.key.clone()).unwrap_or_default();
         let after = leader.header.as_ref().map_or(0, |header| header.revision) + 1;

@@ -1,7 +1,8 @@
-//! gRPC's own health service: the server as a whole serves, and no other name is known.
+//! The standard gRPC health service. It reports only on the server as a whole; any service name is
+//! unknown.
 //!
-//! Compat: as in etcd, a member without a leader still serves. A member with a storage fault does
-//! not.
+//! Compat: as in etcd, a member without a leader still reports SERVING. A member with a storage
+//! fault does not.
 
 use std::pin::Pin;
 use std::sync::Arc;
@@ -16,7 +17,7 @@ use tonic_health::pb::{HealthCheckRequest, HealthCheckResponse};
 use super::status::status;
 use crate::member::Member;
 
-/// The service.
+/// The gRPC health service of one member.
 pub(crate) struct HealthService(pub(crate) Arc<Member>);
 
 type Statuses = Pin<Box<dyn Stream<Item = Result<HealthCheckResponse, Status>> + Send>>;
@@ -41,7 +42,7 @@ impl Health for HealthService {
 
     type WatchStream = Statuses;
 
-    /// Compat: an unknown name is reported as such, and waited for.
+    /// Compat: for an unknown service name, reports SERVICE_UNKNOWN and keeps the stream open.
     async fn watch(
         &self,
         request: Request<HealthCheckRequest>,

@@ -104,7 +104,8 @@ impl Kv for KvService {
     }
 }
 
-/// Compat: etcd sends every nested transaction through the log, whatever is in it.
+/// Returns whether a transaction can be served as a read, without the log. Compat: etcd sends every
+/// nested transaction through the log, even a read-only one.
 fn reads_only(request: &TxnRequest) -> bool {
     let nested = |operation: &RequestOp| {
         matches!(operation.request, Some(request_op::Request::RequestTxn(_)))
@@ -113,7 +114,8 @@ fn reads_only(request: &TxnRequest) -> bool {
     !any_nested && validate::is_read_only(request)
 }
 
-/// The store answered a command with another command's answer: a defect, never the client's fault.
+/// Returns the status for a response whose type does not match the request. This is a bug in the
+/// server, never the client's fault.
 pub(crate) fn mismatched() -> Status {
     Status::internal("the answer does not belong to the request")
 }

@@ -89,7 +89,8 @@ impl Lease for LeaseService {
         let users = self.0.reader().auth_revision();
         self.0.authorize(&caller, call).await?;
         let mut answer = self.0.leases().time_to_live(&self.0, request).await?;
-        // Compat: keys that were listed while users changed are left out.
+        // Compat: if users or roles changed while the keys were listed, fail instead of returning
+        // the keys.
         let reader = self.0.reader();
         if request.keys && reader.auth_enabled() && reader.auth_revision() != users {
             return Err(status(EtcdError::AuthOldRevision));
@@ -109,8 +110,9 @@ impl Lease for LeaseService {
     }
 }
 
-/// Requests of one stream that are worked on at a time: a client renews all its leases on one
-/// stream, and together they wait for one word of a quorum, however far away it is.
+/// The number of keep-alive requests of one stream that are handled concurrently. A client renews
+/// all its leases on one stream, so the renewals share one quorum round trip, however long it
+/// takes.
 const RENEWALS_AT_ONCE: usize = 64;
 
 async fn renew(
@@ -126,7 +128,8 @@ async fn renew(
     Ok(LeaseKeepAliveResponse { header, id, ttl })
 }
 
-/// One keep-alive stream: requests are answered in their order, up to the first error.
+/// An open keep-alive stream. Responses are sent in request order, and the first error ends the
+/// stream.
 struct OpenKeepAlive {
     end: StreamEnd,
     answers: BoxStream<'static, Result<LeaseKeepAliveResponse, Status>>,

@@ -1,4 +1,4 @@
-//! etcd's Lock service: a lock is the first place in its name's queue.
+//! etcd's Lock service. The first key in the queue of a lock name holds the lock.
 //!
 //! Compat: as in etcd, a lock does not fence: the holder must still check its key's revision,
 //! because its lease may have expired.
@@ -44,7 +44,7 @@ async fn lock(member: &Arc<Member>, request: Request<LockRequest>) -> Result<Loc
     }
     let waiting = WaitingCalls::new(client, taken.place);
     waiting.until(waiting.place.wait_for_turn(&waiting.client, &prefix)).await?;
-    // The lease may have ended while others had their turn.
+    // The lease may have expired while other clients held the lock.
     let found = waiting.until(waiting.client.first(waiting.place.read())).await?;
     waiting.done();
     match found.first {

@@ -1,8 +1,8 @@
-//! Sends long range responses in pieces: their bytes are never together in one buffer, and other
-//! calls on the thread can run in between.
+//! Sends large range responses in chunks, so that they never occupy a single buffer and other calls
+//! on the thread can run in between.
 //!
-//! tonic encodes a response as a whole. So it gets an empty response in place of a long one. The
-//! long one travels in the response's extensions to the door, which sends it.
+//! tonic encodes a response as a whole, so it is given an empty response instead. The large
+//! response travels in the extensions to the connection handler, which sends it.
 //!
 //! Must not know: how a read is done, nor how a body is sent.
 
@@ -15,12 +15,13 @@ use tonic::{Request, Response as Answer};
 
 use crate::api::connection_info::{ConnectionInfo, LongResponseGuard, LongResponses};
 
-/// What is shorter is encoded at once. *Units*: bytes.
+/// The size from which a response is sent in chunks. Smaller responses are encoded at once.
+/// *Units*: bytes.
 const LONG_BYTES: usize = 32 << 10;
-/// What is longer is written by a thread for such answers. *Units*: bytes.
+/// The size above which a response is written by the thread for large responses. *Units*: bytes.
 const PAGE_BYTES_MAX: u32 = 512 << 10;
 
-/// The bytes of one message with gRPC's head before it.
+/// The chunks of one large gRPC message, preceded by its frame header.
 #[derive(Debug, Clone)]
 pub(crate) struct LongResponse {
     head: Option<Bytes>,
@@ -29,30 +30,34 @@ pub(crate) struct LongResponse {
     _on_its_way: Option<Arc<LongResponseGuard>>,
 }
 
-/// How the answer to a request may leave.
+/// The options for sending the response to a request.
 pub(super) struct Way {
-    /// A compressed one is made as a whole.
+    /// Whether the response may be sent in chunks. A compressed response must be encoded as a
+    /// whole.
     in_pieces: bool,
     long_answers: Option<LongResponses>,
 }
 
 impl Way {
-    /// Of the answer to this request.
+    /// Returns the options for the response to `request`.
     pub(super) fn back_from<T>(request: &Request<T>) -> Self {
-        // The door leaves it only where the client compresses, and is to be answered so.
+        // The dispatcher keeps this header only if the client compresses its requests and so gets
+        // compressed responses.
         let in_pieces = !request.metadata().contains_key("grpc-accept-encoding");
         let info = request.extensions().get::<ConnectionInfo>();
         Self { in_pieces, long_answers: info.map(|info| info.long_answers.clone()) }
     }
 }
 
-/// The answer as it is, or an empty one that carries it.
+/// Returns a small response unchanged, and a large one as an empty response that carries it in an
+/// extension.
 pub(super) fn answer(range: RangeResponse, way: &Way) -> Answer<RangeResponse> {
     let is_long = || range.kvs.iter().map(|kv| kv.0.len()).sum::<usize>() >= LONG_BYTES;
     if !way.in_pieces || !is_long() {
         return Answer::new(range);
     }
-    // What no message can hold is refused where all are encoded.
+    // A response that is too large for a gRPC message takes the normal path, where the encoder
+    // rejects it.
     let Ok(length) = u32::try_from(range.encoded_len()) else { return Answer::new(range) };
     let mut head = BytesMut::with_capacity(5);
     head.put_u8(0);

@@ -58,7 +58,7 @@ impl Maintenance for MaintenanceService {
         let _serves_later = stops_grpc.then(|| ServesLater::begin(&self.0));
         self.0.read_blocking(|reader| reader.reclaim()).await.map_err(ServeError::from)?;
         tracing::info!("finished defragment");
-        // Compat: etcd answers without a header.
+        // Compat: etcd's response has no header.
         Ok(Answer::new(pb::DefragmentResponse { header: None }))
     }
 
@@ -124,7 +124,7 @@ impl Maintenance for MaintenanceService {
             self.0.leases().hand_over(&self.0).await;
             consensus.transfer_leader(Some(target)).await.map_err(not_moved)?;
         }
-        // Compat: etcd answers without a header.
+        // Compat: etcd's response has no header.
         Ok(Answer::new(pb::MoveLeaderResponse { header: None }))
     }
 
@@ -137,8 +137,8 @@ impl Maintenance for MaintenanceService {
     }
 }
 
-/// While it lives gRPC's health service says that the member does not serve, so that clients which
-/// ask it go to another one. Calls are answered all the same.
+/// While this guard exists, the gRPC health service reports NOT_SERVING, so that clients with
+/// health checking switch to another member. Calls are still served.
 struct ServesLater<'a>(&'a Member);
 
 impl<'a> ServesLater<'a> {
@@ -157,7 +157,8 @@ impl Drop for ServesLater<'_> {
     }
 }
 
-/// Compat: etcd's error for a failed leadership transfer is not in its error tables.
+/// Converts a failed leadership transfer to a status. Compat: etcd's timeout error for this is not
+/// in its error table, so it has the code UNKNOWN.
 fn not_moved(error: TransferError) -> Status {
     match error {
         TransferError::TimedOut => {
@@ -180,7 +181,7 @@ fn member_status(member: &Member) -> pb::StatusResponse {
     pb::StatusResponse {
         header: Some(member.header()),
         version: ETCD_VERSION.to_owned(),
-        // Compat: etcdctl divides by it, so it is never 0.
+        // Compat: etcdctl divides by the database size, so it must never be 0.
         db_size: i64::try_from(sizes.total_bytes.max(1)).unwrap_or(i64::MAX),
         db_size_in_use: i64::try_from(sizes.in_use_bytes).unwrap_or(i64::MAX),
         leader: leadership.leader.map_or(0, |leader| leader.0),
@@ -202,7 +203,7 @@ fn downgrade_info(member: &Member) -> pb::DowngradeInfo {
     }
 }
 
-/// Compat: an alarm as Go prints the message; zero fields are left out.
+/// Formats an alarm. Compat: this is how Go prints the protobuf message, omitting zero fields.
 fn alarm_text(alarm: &pb::AlarmMember) -> String {
     let kind = pb::AlarmType::try_from(alarm.alarm).map_or("", |kind| kind.as_str_name());
     let mut parts = Vec::new();

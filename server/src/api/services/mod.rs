@@ -1,7 +1,7 @@
-//! etcd's gRPC services over a [`crate::member::Member`]. One file per service.
+//! etcd's gRPC services on top of a [`crate::member::Member`], one file per service.
 //!
-//! Invariant: a handler checks, asks the member and fills the header; it keeps no state.
-//! Must not know: how the member reaches agreement or where state is stored.
+//! Invariant: a handler validates the request, calls the member and fills in the header; it keeps
+//! no state. Must not know: how the member reaches consensus or where state is stored.
 
 mod auth;
 mod cluster;

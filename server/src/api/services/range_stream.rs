@@ -1,9 +1,9 @@
-//! A Range in pieces: all pieces read the revision that the first one saw.
+//! RangeStream: a range response in chunks, all read at the revision of the first chunk.
 //!
-//! Invariants: merged, the pieces equal the answer of a Range; header, count and `more` are on the
-//! last piece only. Compat: etcd 3.7; the first piece has ten keys, later ones double or halve to
-//! come near the largest request size. A range with a sort target other than the key is read and
-//! sorted as a whole; etcd sorts each piece, and then skips or repeats keys.
+//! Invariants: the merged chunks equal the response of a Range; header, count and `more` are set
+//! only on the last chunk. Compat: etcd 3.7; the first chunk has ten keys, and later chunks double
+//! or halve to approach the maximum request size. A range with a sort target other than the key is
+//! read and sorted as a whole; etcd sorts each chunk, and then skips or repeats keys.
 
 use std::pin::Pin;
 use std::sync::Arc;
@@ -25,7 +25,8 @@ use crate::member::Member;
 use crate::member::auth::CallerIdentity;
 use crate::member::error::ServeError;
 
-/// Refuses what cannot be streamed. *Errors*: UNIMPLEMENTED, on which clients fall back to Range.
+/// Rejects a request with a sort order or revision filter that cannot be streamed. *Errors*:
+/// UNIMPLEMENTED, on which clients fall back to Range.
 pub(crate) fn check_streamable(request: &RangeRequest) -> Result<(), Status> {
     let default_order = match SortOrder::try_from(request.sort_order) {
         Ok(SortOrder::None) => true,
@@ -45,15 +46,15 @@ pub(crate) fn check_streamable(request: &RangeRequest) -> Result<(), Status> {
     Ok(())
 }
 
-/// The pieces of a response.
+/// The stream of chunks of a range response.
 pub(crate) type RangeStream = BoxStream<'static, Result<RangeStreamResponse, Status>>;
 
-/// Returns whether the range must be read as a whole before its first piece is known.
+/// Returns whether the range must be read and sorted as a whole before its first chunk can be sent.
 pub(crate) fn needs_sorting(request: &RangeRequest) -> bool {
     request.sort_target != SortTarget::Key as i32
 }
 
-/// Splits a complete response into pieces of about `piece_bytes`.
+/// Splits a complete response into chunks of about `piece_bytes`.
 pub(crate) fn split(mut last: RangeResponse, piece_bytes: usize) -> RangeStream {
     let (mut pieces, mut bytes) = (Vec::new(), 0);
     for kv in std::mem::take(&mut last.kvs) {
@@ -69,22 +70,24 @@ pub(crate) fn split(mut last: RangeResponse, piece_bytes: usize) -> RangeStream 
     Box::pin(futures::stream::iter(pieces.into_iter().map(wrap)))
 }
 
-/// Pieces in key order. Each is read when the client can take it, so that memory stays bounded.
+/// A stream of range chunks in key order. Each chunk is read only when the client can receive it,
+/// so that memory stays bounded.
 pub(crate) struct PagedRange {
     member: Arc<Member>,
-    /// What is left to be read; `None` when the last piece is out.
+    /// The request for the remaining keys. `None` after the last chunk.
     rest: Option<RangeRequest>,
-    /// Keys that may still be sent; `None` when there is no limit.
+    /// The maximum total number of keys to send. `None` if there is no limit.
     limit: Option<i64>,
     sent: i64,
-    /// The store's revision when the stream began; 0 before the first piece.
+    /// The store's revision when the stream began, or 0 before the first chunk.
     header_revision: i64,
-    /// The authorized caller; checked again after each piece.
+    /// The authorized caller, whose permission is checked again after each chunk.
     identity: CallerIdentity,
 }
 
 impl PagedRange {
-    /// Begins to stream a checked request whose consistency is settled.
+    /// Starts streaming a validated request. For a linearizable read, the caller must already have
+    /// waited for the read index.
     pub(crate) fn open(
         member: Arc<Member>,
         identity: CallerIdentity,
@@ -143,7 +146,8 @@ impl PagedRange {
         Ok(piece)
     }
 
-    /// The last piece; `beyond` keys are in the range but not sent.
+    /// Completes the last chunk with header and count. `beyond` is the number of keys in the range
+    /// that were not sent.
     fn last(&self, piece: RangeResponse, beyond: i64) -> RangeResponse {
         RangeResponse {
             header: Some(self.member.header_at(Revision(self.header_revision))),
@@ -154,7 +158,7 @@ impl PagedRange {
     }
 }
 
-/// The smallest key after the last one of an answer.
+/// Returns the smallest key that sorts after the last key of a response.
 fn after_last(answer: &RangeResponse) -> Result<Bytes, Status> {
     let view = answer.kvs.last().and_then(|kv| kv.view().ok());
     let view = view.ok_or_else(|| Status::internal("a page with more to come has no last key"))?;

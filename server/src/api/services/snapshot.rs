@@ -1,11 +1,11 @@
-//! Maintenance.Snapshot: the state at one revision as a bbolt file, with etcd's buckets.
+//! Maintenance.Snapshot: streams the state at one revision as a bbolt file with etcd's buckets.
 //!
-//! The file never exists on the member. Its first pages and its length depend on all the rest, so
-//! it is produced twice from one view of the state: once to learn those, and once to send it. A
-//! slow client holds up neither writers nor compactions, and costs a few chunks of memory.
-//! Invariant: the view keeps deleted rows on disk, so a client that stops reading loses its stream.
-//! Compat: chunks with the number of remaining bytes, then a message with the SHA-256 of the file.
-//! Must not know: how the state is stored.
+//! The file is never stored on the member. Its first pages and its length depend on all the rest,
+//! so it is generated twice from one view of the state: once to compute those, and once to send it.
+//! A slow client blocks neither writers nor compactions, and costs a few chunks of memory.
+//! Invariant: the view keeps deleted key versions on disk, so the stream of a client that stops
+//! reading is cancelled. Compat: each chunk carries the number of remaining bytes, and a final
+//! message has the SHA-256 of the file. Must not know: how the state is stored.
 
 use std::io::{self, Seek, SeekFrom, Write};
 use std::sync::Arc;
@@ -69,7 +69,7 @@ pub(crate) async fn stream(
     Ok(ReceiverStream::new(receiver))
 }
 
-/// Passes the chunks on until the client disconnects or reads none for `idle_max`.
+/// Forwards the chunks until the client disconnects or reads nothing for `idle_max`.
 async fn forward(
     mut chunks: mpsc::Receiver<Result<SnapshotResponse, Status>>,
     client: ChunkSender,
@@ -86,7 +86,7 @@ async fn forward(
             break;
         }
     }
-    // Order: this frees the view and the slot, while the error may wait for the client for ever.
+    // Order: release the view and the slot first, because sending the error may block forever.
     drop(chunks);
     let seconds = idle_max.as_secs();
     tracing::warn!(seconds, "cancelled a snapshot that its client does not read");
@@ -119,14 +119,15 @@ fn send(member: &Member, export: &Export<'_>, sender: &ChunkSender) -> Result<()
     Ok(())
 }
 
-/// Stands in for the file of a bbolt writer, which appends all pages and then rewrites the first.
+/// A stand-in for the file of a bbolt writer, which appends all pages and then rewrites the first
+/// ones.
 struct StreamedFile<'a> {
     sender: &'a ChunkSender,
     position: u64,
     length: u64,
     /// The rewritten start of the file.
     head: Vec<u8>,
-    /// `None` in the first pass, which discards the appended bytes.
+    /// The destination of the bytes. `None` in the first pass, which discards the appended bytes.
     output: Option<Output<'a>>,
 }
 
@@ -208,7 +209,8 @@ impl Output<'_> {
         self.sender.blocking_send(Ok(message)).map_err(|_| io::ErrorKind::BrokenPipe.into())
     }
 
-    /// Sends the rest and the checksum, if the second pass came to the same head and length.
+    /// Sends the remaining bytes and the checksum, if the second pass produced the same head and
+    /// length as the first.
     fn finish(mut self, head: &[u8], total_bytes: u64) -> Result<(), SnapshotError> {
         if (head, total_bytes) != (self.head, self.total_bytes) {
             return Err(SnapshotError::Changed);
@@ -220,7 +222,7 @@ impl Output<'_> {
     }
 }
 
-/// All but the history, in etcd's words.
+/// Converts everything except the key history to the form in which etcd stores it.
 fn contents(head: ExportedHead, members: Vec<StoredMember>) -> Contents {
     let revision = |revision: store::Revision| Some(revision.0).filter(|number| *number >= 0);
     let leases = head.leases.iter().map(|lease| EtcdLease {

@@ -5,7 +5,7 @@ use tonic::{Code, Status};
 
 use crate::member::error::ServeError;
 
-/// The gRPC status of a row of etcd's table.
+/// Converts an error from etcd's error table to a gRPC status.
 pub(crate) fn status(error: EtcdError) -> Status {
     Status::new(Code::from_i32(error.code() as i32), error.message())
 }

@@ -1,4 +1,5 @@
-//! Why a stream ends although its client goes on: the member stops, or there is no leader.
+//! Detects when the server must end a stream that the client still uses: the member is stopping, or
+//! there is no leader.
 
 use http::HeaderMap;
 use proto::metadata;
@@ -10,22 +11,23 @@ use tonic::metadata::MetadataMap;
 use super::status::status;
 use crate::member::Member;
 
-/// The end of one stream.
+/// The conditions under which the server ends a stream.
 pub(crate) struct StreamEnd {
     stopped: channel::Receiver<bool>,
-    /// `None` for a client that did not ask for a leader.
+    /// Signals that the cluster has no leader. `None` if the client did not require a leader.
     leaderless: Option<channel::Receiver<bool>>,
 }
 
 impl StreamEnd {
-    /// The end of a stream with this metadata.
+    /// Creates the end conditions for a stream from its request metadata.
     pub(crate) fn of(member: &Member, metadata: &MetadataMap) -> Self {
         let wants = wants_leader(metadata.as_ref());
         let leaderless = wants.then(|| member.leaderless.subscribe());
         StreamEnd { stopped: member.stopped(), leaderless }
     }
 
-    /// Waits for the end and says why. *Cancellation*: may be dropped and asked again.
+    /// Waits until the stream must end, and returns the status to send. *Cancellation*: the future
+    /// may be dropped and the method called again.
     pub(crate) async fn reached(&mut self) -> Status {
         let leaderless = async {
             match &mut self.leaderless {
@@ -40,7 +42,8 @@ impl StreamEnd {
     }
 }
 
-/// Whether the caller asks to be refused while there is no leader.
+/// Returns whether the caller requires a leader, so that the call must be rejected while there is
+/// none.
 pub(crate) fn wants_leader(headers: &HeaderMap) -> bool {
     headers
         .get(metadata::REQUIRE_LEADER)

@@ -1,6 +1,8 @@
-//! A caller in a queue: if its call ends before its turn, its key goes.
+//! A caller that waits in a lock or election queue. If its call ends before its turn comes, its key
+//! is deleted.
 //!
-//! Invariant: the key is given up once, also when the call is dropped because its client went away.
+//! Invariant: the key is deleted once, even when the call is dropped because the client
+//! disconnected.
 
 use std::future::Future;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -11,8 +13,9 @@ use tonic::Status;
 
 use super::coordination::{EnqueueOutcome, OwnClient, QueuePlace};
 
-/// Compat: etcd's locks and elections lose the code of what went wrong inside; the text stays.
-/// A stop keeps its code: etcd closes the connection then, which clients see as `Unavailable` too.
+/// Changes the code of an error to UNKNOWN. Compat: etcd's lock and election services lose the code
+/// of an internal error and keep only its message. The "server stopped" error keeps its code,
+/// because etcd then closes the connection, which clients also see as `Unavailable`.
 pub(crate) fn untyped(error: Status) -> Status {
     if is_stop(&error) { error } else { Status::unknown(error.message()) }
 }
@@ -21,9 +24,10 @@ fn is_stop(error: &Status) -> bool {
     error.message() == EtcdError::Stopped.message()
 }
 
-/// Takes a place in a queue.
+/// Adds the caller's key to a lock or election queue.
 ///
-/// *Cancellation*: the write goes on, and a place behind others is then given up.
+/// *Cancellation*: the write still completes, and the key is then deleted unless it is first in the
+/// queue.
 pub(crate) async fn take_place(
     client: &OwnClient,
     prefix: &[u8],
@@ -43,7 +47,8 @@ pub(crate) async fn take_place(
     Ok(taken)
 }
 
-/// See the module's page.
+/// A guard for a caller that waits in a lock or election queue. Dropping it deletes the caller's
+/// key.
 pub(crate) struct WaitingCalls {
     pub(crate) client: OwnClient,
     pub(crate) place: QueuePlace,
@@ -55,7 +60,8 @@ impl WaitingCalls {
         Self { client, place, leaves: AtomicBool::new(true) }
     }
 
-    /// Waits, but no longer than the member serves.
+    /// Waits for a future, but fails early if the member stops or loses a leader that the caller
+    /// requires.
     pub(crate) async fn until<T>(
         &self,
         what: impl Future<Output = Result<T, Status>>,
@@ -66,7 +72,7 @@ impl WaitingCalls {
             end = end.reached() => Err(end),
             done = what => done,
         };
-        // Order: the key goes before the response. Afterwards the member may be gone, and the
+        // Order: delete the key before responding. Afterwards the member may have stopped, and the
         // client may have taken over the same key through another member.
         if result.as_ref().is_err_and(is_stop) {
             leave(&self.client, &self.place).await;
@@ -75,7 +81,8 @@ impl WaitingCalls {
         result
     }
 
-    /// Keeps the key, because the turn has come or the caller takes over.
+    /// Disarms the guard and keeps the key, because the caller's turn has come or the caller takes
+    /// responsibility for the key.
     pub(crate) fn done(self) {
         self.leaves.store(false, Ordering::Relaxed);
     }

@@ -1,8 +1,8 @@
-//! etcd's Watch service: one stream of the hub per gRPC stream.
+//! etcd's Watch service. Each gRPC stream has one stream in the watch hub.
 //!
-//! Invariants: requests are handled in the order in which they came; the ids and the term of the
-//! header are filled here, everything else is the hub's. A client that does not read stops its own
-//! stream only: answers are taken from the hub when the connection has room.
+//! Invariants: requests are handled in arrival order; this module fills in the IDs and term of the
+//! header, and the hub provides everything else. A client that does not read blocks only its own
+//! stream, because responses are taken from the hub only when the connection can send them.
 
 use std::pin::Pin;
 use std::sync::Arc;
@@ -26,7 +26,8 @@ use crate::member::auth::Caller;
 /// The Watch service of one member.
 pub(crate) struct WatchService(pub(crate) Arc<Member>);
 
-/// Compat: the id of a watch that was never made, and of a progress answer for all watches.
+/// Compat: the watch ID in the response for a watch that was not created, and in a progress
+/// notification for all watches.
 pub(super) const NO_WATCH: i64 = -1;
 
 type WatchResponses = Pin<Box<dyn Stream<Item = Result<WatchResponse, Status>> + Send>>;
@@ -57,7 +58,7 @@ impl Watch for WatchService {
             ticks,
             end,
         };
-        // In a box: it is moved for each answer.
+        // Boxed, because the stream state is moved for each response.
         let stream = Some(Box::new(stream));
         Ok(Answer::new(Box::pin(futures::stream::unfold(stream, OpenWatch::step))))
     }
@@ -66,10 +67,11 @@ impl Watch for WatchService {
 struct OpenWatch {
     member: Arc<Member>,
     caller: Caller,
-    /// `None` after the client closed its half: its watches go on.
+    /// The client's requests. `None` after the client closed its half of the stream; its watches
+    /// continue.
     requests: Option<Streaming<WatchRequest>>,
-    /// The request at hand: it may wait until the client has read answers, so it must not keep
-    /// this task from handing them out.
+    /// The request being handled. It may block until the client has read responses, so it must not
+    /// prevent this task from sending them.
     handling: Option<PendingRequest>,
     guard: WatchGuard,
     auth_changes: channel::Receiver<u64>,
@@ -81,13 +83,13 @@ struct OpenWatch {
     end: StreamEnd,
 }
 
-/// A request in progress; yields a response if this service refuses it.
+/// A watch request in progress. It yields a response if this service rejects the request.
 type PendingRequest = BoxFuture<'static, Option<WatchResponse>>;
 
 type WatchStep = Option<(Result<WatchResponse, Status>, Option<Box<OpenWatch>>)>;
 
 impl OpenWatch {
-    /// The next answer, and the stream to go on with.
+    /// Returns the next response, and the state with which the stream continues.
     async fn step(stream: Option<Box<Self>>) -> WatchStep {
         let mut stream = stream?;
         match stream.next().await {
@@ -98,7 +100,8 @@ impl OpenWatch {
 
     async fn next(&mut self) -> Result<WatchResponse, Status> {
         loop {
-            // What the same events bring to many watchers goes out without a look at all else.
+            // Fast path: when the same events go to many watchers, send the ready responses without
+            // polling the other sources.
             if self.auth_changes.has_changed().is_ok_and(|changed| !changed)
                 && let Some(answer) = self.output.next_ready()
             {
@@ -135,7 +138,8 @@ impl OpenWatch {
         }
     }
 
-    /// The hub's answer as it leaves; `None` where it must not.
+    /// Filters a response from the hub by permission and fills in its header. Returns `None` if it
+    /// must not be sent.
     fn passed(&mut self, answer: WatchResponse) -> Option<WatchResponse> {
         let answer = self.guard.pass(answer)?;
         if answer.created && self.guard.has_lost(self.member.reader(), answer.watch_id) {
@@ -144,7 +148,7 @@ impl OpenWatch {
         Some(self.filled(answer))
     }
 
-    /// Ends watches whose users may not read them any more.
+    /// Cancels the watches whose users have lost read permission.
     fn end_watches(&mut self, lost: Vec<i64>) {
         if lost.is_empty() {
             return;
@@ -209,7 +213,7 @@ enum Next {
     HalfClosed,
 }
 
-/// The next request, after the current one is done.
+/// Finishes the request in progress, then receives the client's next request.
 async fn next_request(
     requests: &mut Option<Streaming<WatchRequest>>,
     handling: &mut Option<PendingRequest>,
@@ -227,19 +231,20 @@ async fn next_request(
     }
 }
 
-/// Whether the caller may have this watch; its owner is recorded before it is made.
+/// Checks that the caller may create this watch, and records the watch's owner before it is
+/// created.
 async fn allowed(
     member: &Member,
     caller: &Caller,
     create: &WatchCreateRequest,
     owner: &WatchOwner,
 ) -> Result<(), Status> {
-    // Compat: a negative start is refused before anything else, by the hub.
+    // Compat: a negative start revision is rejected by the hub, before any permission check.
     if create.start_revision < 0 {
         return Ok(());
     }
     let identity = member.authorize(caller, call_of(create)).await?;
-    // It is set only here.
+    // The owner is set only here, so this cannot fail.
     let _first = owner.set(caller.owner(identity));
     Ok(())
 }
@@ -252,8 +257,8 @@ async fn ended(ending: &mut Option<BoxFuture<'static, ()>>) {
     }
 }
 
-/// Compat: what etcd sends in place of a watch that is not allowed; the reason is Go's text of the
-/// whole status.
+/// Builds the response for a watch that is not authorized. Compat: as in etcd, the cancel reason is
+/// the whole status as Go prints it.
 fn refused_watch(member: &Member, refusal: &Status) -> WatchResponse {
     let revision = member.reader().revision().0;
     WatchResponse {
@@ -266,7 +271,8 @@ fn refused_watch(member: &Member, refusal: &Status) -> WatchResponse {
     }
 }
 
-/// Compat: the end of a stream whose client went away.
+/// Converts an error of the request stream. Compat: a client that disconnected is reported as
+/// etcd's "watch canceled".
 fn client_gone(error: Status) -> Status {
     match error.code() {
         tonic::Code::Cancelled | tonic::Code::Unknown => status(EtcdError::WatchCanceled),

@@ -1,9 +1,9 @@
 //! Checks the open watches of a stream against their users' current permissions.
 //!
-//! Invariants: a watch that its user may not read any more sends no event after this member knows,
-//! and ends with etcd's refusal as the reason; a token that ends does not end the watches that were
-//! made with it. Stricter than etcd, which looks only when a watch is made.
-//! Must not know: events, and how the hub keeps watches.
+//! Invariants: once this member knows that a user has lost read permission, the watch sends no more
+//! events and is cancelled with etcd's error as the reason; an expired or revoked token does not
+//! cancel the watches created with it. This is stricter than etcd, which checks only when a watch
+//! is created. Must not know: events, and how the hub keeps watches.
 
 use std::collections::{HashMap, VecDeque};
 use std::sync::{Arc, OnceLock};
@@ -18,13 +18,14 @@ use store::auth::{Asker, Call};
 use super::status::status;
 use super::watch::NO_WATCH;
 
-/// Compat: an empty key means the smallest one, in a watch.
+/// The smallest possible key. Compat: in a watch request, an empty key stands for this key.
 const FIRST_KEY: &[u8] = b"\0";
 
-/// The user of a watch, set once it is authorized; no user while authentication is off.
+/// The user who owns a watch, set once the watch is authorized. There is no user while
+/// authentication is off.
 pub(crate) type WatchOwner = Arc<OnceLock<Arc<str>>>;
 
-/// What a watch sees.
+/// The key range and the owner of a watch.
 pub(crate) struct WatchedRange {
     key: Bytes,
     range_end: Bytes,
@@ -32,7 +33,7 @@ pub(crate) struct WatchedRange {
 }
 
 impl WatchedRange {
-    /// The requested range, and the cell for its owner.
+    /// Returns the range of a create request, and the cell in which its owner will be recorded.
     pub(crate) fn of(create: &WatchCreateRequest) -> (Self, WatchOwner) {
         let owner = WatchOwner::default();
         let key = match create.key.is_empty() {
@@ -47,7 +48,8 @@ impl WatchedRange {
         Call::Watch { key: &self.key, range_end: &self.range_end }
     }
 
-    /// Why its owner may not have it now; `None` when it may.
+    /// Returns the error if the owner is currently not permitted to watch the range, or `None` if
+    /// permitted.
     pub(crate) fn refusal(&self, reader: &Reader) -> Option<EtcdError> {
         match self.owner.get() {
             Some(name) if !name.is_empty() => reader.permit_now(name, &self.call()).err(),
@@ -56,35 +58,38 @@ impl WatchedRange {
     }
 }
 
-/// The call that a watch request is. Compat: in the words in which it came, with the key that an
-/// empty one means.
+/// Returns the call to authorize for a watch request. Compat: the range is checked as requested,
+/// except that an empty key becomes the smallest key.
 pub(crate) fn call_of(create: &WatchCreateRequest) -> Call<'_> {
     let key: &[u8] = if create.key.is_empty() { FIRST_KEY } else { &create.key };
     Call::Watch { key, range_end: &create.range_end }
 }
 
-/// See the module's page.
+/// Tracks the watches of one stream, and withholds the events of watches whose users have lost
+/// permission.
 #[derive(Default)]
 pub(crate) struct WatchGuard {
-    /// Asked for, in order; the hub answers in the same order.
+    /// The requested watches that the hub has not confirmed yet. The hub responds in the same
+    /// order.
     asked: VecDeque<WatchedRange>,
     open: HashMap<i64, WatchedRange>,
-    /// Watches that lost their right, until the hub has ended them.
+    /// The watches that have lost permission and that the hub has not cancelled yet.
     ending: HashMap<i64, EtcdError>,
 }
 
 impl WatchGuard {
-    /// A watch is asked for.
+    /// Records that a watch was requested.
     pub(crate) fn ask(&mut self, watched: WatchedRange) {
         self.asked.push_back(watched);
     }
 
-    /// The last one asked for was refused before the hub heard of it.
+    /// Forgets the most recently requested watch, which was rejected before it reached the hub.
     pub(crate) fn refused(&mut self) {
         self.asked.pop_back();
     }
 
-    /// Looks at all watches again: the ids of those that must end now.
+    /// Rechecks the permissions of all watches, and returns the IDs of the watches that must be
+    /// cancelled.
     pub(crate) fn lost(&mut self, reader: &Reader) -> Vec<i64> {
         if !reader.auth_enabled() {
             return Vec::new();
@@ -99,7 +104,7 @@ impl WatchGuard {
         lost.into_iter().map(|(id, _)| id).collect()
     }
 
-    /// Looks at one watch again: its user may have lost the right while it was made.
+    /// Rechecks one watch, because its user may have lost permission while it was being created.
     pub(crate) fn has_lost(&mut self, reader: &Reader, id: i64) -> bool {
         if !reader.auth_enabled() || self.ending.contains_key(&id) {
             return false;
@@ -108,7 +113,8 @@ impl WatchGuard {
         refusal.is_some_and(|refusal| self.ending.insert(id, refusal).is_none())
     }
 
-    /// What of an answer may leave: nothing but its end, for a watch that lost its right.
+    /// Tracks a response from the hub and returns it if it may be sent. For a watch that has lost
+    /// permission, only the cancellation is sent.
     pub(crate) fn pass(&mut self, mut answer: WatchResponse) -> Option<WatchResponse> {
         if answer.created {
             let watched = self.asked.pop_front();
@@ -124,14 +130,15 @@ impl WatchGuard {
             }
             return Some(answer);
         }
-        // A progress answer speaks for all watches, so not while events are kept from one of them.
+        // A progress notification covers all watches, so it is dropped while events of any watch
+        // are withheld.
         let speaks_for_all = answer.watch_id == NO_WATCH && !self.ending.is_empty();
         let is_kept = speaks_for_all || self.ending.contains_key(&answer.watch_id);
         (!is_kept).then_some(answer)
     }
 }
 
-/// A status as Go prints it: what etcd gives as a watch's reason.
+/// Formats a status as Go prints it. etcd uses this text as the cancel reason of a watch.
 pub(crate) fn go_text(status: &tonic::Status) -> String {
     format!("rpc error: code = {:?} desc = {}", status.code(), status.message())
 }

@@ -1,6 +1,6 @@
-//! Logs failed logins, and changes of users and roles, on the member that received the request.
+//! Logs failed logins, and changes to users and roles, on the member that received the request.
 //!
-//! Invariant: no line has a password, its hash or a token.
+//! Invariant: no log line contains a password, a password hash or a token.
 
 use proto::log::command::Request;
 use proto::status::EtcdError;
@@ -10,9 +10,9 @@ use crate::log_text::escaped;
 use crate::member::error::ServeError;
 use crate::metrics::call_record::CallRecord;
 
-/// A requested change of users, roles or the authentication switch.
+/// A request to change users or roles, or to enable or disable authentication.
 pub(crate) struct AuthChange {
-    /// What was done, as a message for the log.
+    /// The log message that describes the change.
     action: &'static str,
     user: Option<String>,
     role: Option<String>,
@@ -55,7 +55,7 @@ impl AuthChange {
         Self { action, user: user.map(escaped), role: role.map(escaped), permission }
     }
 
-    /// Logs the outcome. After a timeout, the change may have been made all the same.
+    /// Logs the outcome of the change. After a timeout, the change may still have been applied.
     pub(crate) fn log(&self, caller: &Caller, error: Option<&ServeError>) {
         let Self { action, user, role, permission } = self;
         let remote = caller.record().map(CallRecord::remote);

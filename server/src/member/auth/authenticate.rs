@@ -1,4 +1,4 @@
-//! From a password to a token, and from a password to its hash.
+//! Exchanges a password for a token, and hashes the passwords in user requests.
 
 use proto::authpb::User;
 use proto::etcdserverpb::{
@@ -17,7 +17,8 @@ use crate::member::error::ServeError;
 impl Member {
     /// Checks a user's password and issues a token.
     ///
-    /// *Errors*: `AuthNotEnabled`, `AuthFailed`; one of etcd's that is not in its table.
+    /// *Errors*: `AuthNotEnabled`, `AuthFailed`, or an etcd error that is not in etcd's error
+    /// table.
     pub(crate) async fn authenticate(
         &self,
         name: String,
@@ -31,14 +32,16 @@ impl Member {
                 TokenKind::Jwt(tokens) => tokens.sign(&name, checked_revision)?,
                 TokenKind::None => return Err(EtcdError::AuthFailed.into()),
             };
-            // Compat: the password may have been changed while it was compared.
+            // Compat: retry if the auth revision changed, because the password may have been
+            // changed during the comparison.
             if checked_revision == self.reader().auth_revision() {
                 return Ok(token);
             }
         }
     }
 
-    /// Puts the hash of its password in place of it. Compat: an empty password is one, too.
+    /// Replaces the password in a user-add request with its hash. Compat: an empty password is
+    /// hashed like any other.
     pub(crate) async fn hash_new_user(
         &self,
         request: &mut AuthUserAddRequest,
@@ -51,8 +54,9 @@ impl Member {
         Ok(())
     }
 
-    /// Puts the hash of its password in place of it. Compat: without a password, a hash that the
-    /// client made is taken; without that, no password fits the user any more.
+    /// Replaces the password in a change-password request with its hash. Compat: without a
+    /// password, the hash supplied by the client is used; if that is also empty, no password
+    /// matches the user any more.
     pub(crate) async fn hash_new_password(
         &self,
         request: &mut AuthUserChangePasswordRequest,
@@ -64,7 +68,7 @@ impl Member {
         Ok(())
     }
 
-    /// The auth revision at which this was the user's password.
+    /// Verifies a user's password and returns the auth revision at which it was valid.
     async fn check_password(&self, name: &str, password: String) -> Result<u64, ServeError> {
         let state = self.reader().auth();
         if !state.enabled() {
@@ -80,7 +84,7 @@ impl Member {
         }
     }
 
-    /// Announces a new token to all members through the log.
+    /// Creates a simple token and replicates it to all members through the Raft log.
     async fn assign(&self, name: &str) -> Result<String, ServeError> {
         let request = InternalAuthenticateRequest {
             name: name.to_owned(),

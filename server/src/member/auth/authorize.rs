@@ -1,7 +1,7 @@
-//! Finds the user behind a caller, and checks whether that user may make a call.
+//! Identifies the user behind a caller, and checks whether that user may make a call.
 //!
-//! Invariant: a refusal is based on a recent enough state: if a token is unknown to this member, or
-//! it would refuse a write, the member catches up and checks again.
+//! Invariant: a rejection is based on sufficiently recent state. If this member does not know a
+//! token, or would reject a write, it catches up with the leader and checks again.
 
 use std::sync::Arc;
 
@@ -22,17 +22,17 @@ const BEARER: &str = "Bearer ";
 /// The result of authenticating a caller.
 enum User {
     Nobody,
-    /// Known now.
+    /// A user identified by name, who is checked against the current auth revision.
     Named(Arc<str>),
-    /// Known at the auth revision stated in its token.
+    /// A user from a JWT, who is checked against the auth revision stated in the token.
     Claimed(TokenClaims),
 }
 
 impl Member {
-    /// Authorizes a call and returns its caller's identity.
+    /// Authorizes a call and returns the caller's identity.
     ///
-    /// *Errors*: etcd's, by its text: no user, an unknown token, an old auth revision, permission
-    /// denied.
+    /// *Errors*: etcd's errors for a missing user, an unknown token, an old auth revision, and
+    /// denied permission.
     pub(crate) async fn authorize(
         &self,
         caller: &Caller,
@@ -52,8 +52,9 @@ impl Member {
         Ok(self.decide(user, &call)?)
     }
 
-    /// As [`Member::authorize`], for what will be proposed: this member may lag behind the grant
-    /// that allows it, so a refusal is looked at again at a newer state.
+    /// Like [`Member::authorize`], for a request that will be proposed. This member may not have
+    /// applied the grant that allows the request yet, so a rejection is rechecked after catching
+    /// up.
     pub(crate) async fn authorize_proposal(
         &self,
         caller: &Caller,
@@ -68,8 +69,8 @@ impl Member {
         }
     }
 
-    /// The error for a refused command. Compat: etcd reports an active alarm before it checks
-    /// permissions, except for a lease request without a user.
+    /// Returns the error to report for a rejected command. Compat: etcd reports an active alarm
+    /// before it checks permissions, except for a lease request without a user.
     pub(crate) fn refusal(&self, refused: EtcdError, request: &command::Request) -> EtcdError {
         use command::Request;
         let after_alarms = match request {
@@ -83,7 +84,8 @@ impl Member {
         }
     }
 
-    /// Refuses an answer that was read while users changed. Compat: etcd does, too.
+    /// Rejects a read result if the auth revision changed during the read. Compat: etcd does the
+    /// same.
     pub(crate) fn still_allowed(&self, identity: &CallerIdentity) -> Result<(), EtcdError> {
         let known = identity.auth_revision;
         match known != 0 && known != self.reader().auth_revision() {
@@ -127,9 +129,10 @@ impl Member {
                     return Ok(User::Named(name));
                 }
                 let index = SimpleTokens::index_of(token).ok_or(EtcdError::InvalidAuthToken)?;
-                // Compat: etcd waits for the entry, for ever if it never comes; a token that was
-                // given is below what the leader has committed.
-                // Order: the store's own index rises before the token is recorded, this one after.
+                // Compat: etcd waits for the token's entry, forever if it never arrives. A read
+                // index is enough, because any issued token is at or below the leader's commit
+                // index. Order: the store's own index advances before the token is recorded; the
+                // applied index used here advances afterwards.
                 if index > self.consensus().metrics().applied_index {
                     self.read_index().await?;
                 }
@@ -145,7 +148,7 @@ fn text_of(value: &HeaderValue) -> Result<&str, EtcdError> {
     Ok(text.strip_prefix(BEARER).unwrap_or(text))
 }
 
-/// Refusals that a newer state may take back.
+/// Returns whether a rejection may be caused by stale auth state on this member.
 fn may_be_early(refusal: EtcdError) -> bool {
     matches!(
         refusal,

@@ -1,5 +1,5 @@
-//! The credentials of a call, not yet verified: a token may expire, or become known, while a stream
-//! is open.
+//! The unverified credentials of a call. They are verified on use, because a token may expire or
+//! become known while a stream is open.
 //!
 //! Must not know: tokens and users.
 
@@ -17,36 +17,37 @@ use crate::metrics::call_record::CallRecord;
 /// (CVE-2018-16886).
 const GATEWAY_HEADER: &str = "grpcgateway-accept";
 
-/// The origin of a call. A clone is cheap and copies no bytes.
+/// The credentials of a call and its log record. Cloning is cheap and copies no bytes.
 #[derive(Clone)]
 pub(crate) struct Caller(CallerCredential, Option<Arc<CallRecord>>);
 
 #[derive(Clone)]
 pub(crate) enum CallerCredential {
-    /// This member itself.
+    /// An internal call by this member itself.
     Member,
     /// No credentials were sent.
     Anonymous,
-    /// A token, as it came.
+    /// An auth token, exactly as it was received.
     Token(HeaderValue),
     /// The common name of a verified certificate.
     CommonName(Arc<str>),
 }
 
 impl Caller {
-    /// The member's own tasks: always allowed. Never for what a client asked for.
+    /// Returns the caller for the member's internal tasks, which is always authorized. Never use it
+    /// for a client's request.
     pub(crate) const fn member() -> Self {
         Caller(CallerCredential::Member, None)
     }
 
-    /// A client without credentials: refused wherever authentication is required.
+    /// Returns a caller without credentials, which is rejected wherever authentication is required.
     pub(crate) const fn anonymous() -> Self {
         Caller(CallerCredential::Anonymous, None)
     }
 
-    /// The client behind these headers. `common_name` is that of its verified certificate, where
-    /// `--client-cert-auth` asks for one. Compat: `token` wins over `authorization`, any of them
-    /// over the certificate.
+    /// Extracts a client's credentials from its request headers. `common_name` comes from the
+    /// client's verified certificate if `--client-cert-auth` is set. Compat: the `token` header
+    /// takes precedence over `authorization`, and both over the certificate.
     pub(crate) fn of_client(headers: &HeaderMap, common_name: Option<&Arc<str>>) -> Self {
         let token = headers.get(metadata::TOKEN).or_else(|| headers.get(metadata::AUTHORIZATION));
         if let Some(token) = token {
@@ -60,27 +61,29 @@ impl Caller {
         }
     }
 
-    /// The caller that the dispatch found; anonymous when it looked for none.
+    /// Returns the caller that the dispatcher stored in the request, or an anonymous caller if it
+    /// stored none.
     pub(crate) fn of<T>(request: &Request<T>) -> Self {
         let Caller(credential, _) =
             request.extensions().get().cloned().unwrap_or(Self::anonymous());
         Caller(credential, request.extensions().get().cloned())
     }
 
-    /// Returns the record for the log; `None` for a stream and for the member's own calls.
+    /// Returns the call's log record, or `None` for a stream or an internal call.
     pub(crate) fn record(&self) -> Option<&CallRecord> {
         self.1.as_deref()
     }
 
-    /// Adds facts to the record for the log, if the call has one.
+    /// Updates the call's log record, if it has one.
     pub(crate) fn update_record(&self, update: impl FnOnce(&CallRecord)) {
         if let Some(record) = self.record() {
             update(record);
         }
     }
 
-    /// The owner of this caller's watches. With authentication off no name is required, but a
-    /// certificate's name is kept, so that the watch continues when authentication is enabled.
+    /// Returns the user name that owns this caller's watches. With authentication off no name is
+    /// required, but a certificate's name is kept, so that the watch continues when authentication
+    /// is enabled.
     pub(crate) fn owner(&self, identity: CallerIdentity) -> Arc<str> {
         match &self.0 {
             CallerCredential::CommonName(name) => Arc::clone(name),
@@ -93,7 +96,7 @@ impl Caller {
     }
 }
 
-/// Never shows a token.
+/// The debug output never includes a token.
 impl fmt::Debug for Caller {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match &self.0 {

@@ -1,13 +1,13 @@
 //! Authentication and authorization.
 //!
-//! The dispatch puts a [`Caller`] (a token, a certificate's name, or nothing) into the request's
-//! extensions. [`Member::authorize`] finds the user behind it and checks the call against the
-//! user's permissions. Commands carry the user and the auth revision in their header, and are
-//! checked against the state again when they are applied.
+//! The dispatcher stores a [`Caller`] (a token, a certificate's common name, or no credentials) in
+//! the request's extensions. [`Member::authorize`] identifies the user and checks the call against
+//! the user's permissions. Commands carry the user and the auth revision in their header, and are
+//! checked again when they are applied.
 //!
-//! Invariants: default deny. Every proposal and read takes a caller, so no path to the data skips
-//! the check. Passwords and tokens are never logged.
-//! Must not know: what the state grants to whom; that is `store::auth`.
+//! Invariants: access is denied by default. Every proposal and read takes a caller, so no path to
+//! the data skips the check. Passwords and tokens are never logged. Must not know: which
+//! permissions the state grants; that is `store::auth`.
 //!
 //! [`Member::authorize`]: crate::member::Member::authorize
 
@@ -28,14 +28,15 @@ use crate::config::{AuthTokenError, ServerConfig};
 use passwords::Passwords;
 use tokens::TokenKind;
 
-/// What a member needs to find users behind calls.
+/// The token provider and password hasher that a member uses to authenticate callers.
 pub(crate) struct Auth {
     kind: TokenKind,
     passwords: Passwords,
 }
 
 impl Auth {
-    /// As the flags say. *Errors*: keys that cannot be used, in etcd's words.
+    /// Sets up authentication from the configuration. *Errors*: the JWT keys are unusable; the
+    /// messages are etcd's.
     pub(crate) fn open(config: &ServerConfig) -> Result<Self, AuthTokenError> {
         let kind = TokenKind::open(&config.auth_token)?;
         Ok(Auth {
@@ -48,8 +49,8 @@ impl Auth {
 /// An authenticated caller, as a command's header records it.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct CallerIdentity {
-    /// Empty if the caller is anonymous or authentication is off.
+    /// The user name. Empty if the caller is anonymous or authentication is off.
     pub(crate) username: Arc<str>,
-    /// The auth revision at which the user was known; 0 if there is no user.
+    /// The auth revision at which the user was authenticated, or 0 if there is no user.
     pub(crate) auth_revision: u64,
 }

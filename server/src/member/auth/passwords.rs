@@ -1,8 +1,8 @@
-//! Passwords: hashed and compared with bcrypt, away from the threads that serve.
+//! Hashes and verifies passwords with bcrypt, off the threads that serve requests.
 //!
-//! Invariants: a password is in no command, no log line and no error; an unknown user costs the
-//! same time as a wrong password; only a limited number is hashed at a time.
-//! Compat: the hashes are etcd's, and go over to it and back.
+//! Invariants: no command, log line or error contains a password; checking an unknown user takes as
+//! long as checking a wrong password; the number of concurrent hash computations is limited.
+//! Compat: the hash format is etcd's, so hashes can be moved to and from etcd.
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
@@ -13,14 +13,15 @@ use tokio::sync::Semaphore;
 use crate::member::error::ServeError;
 use crate::random::secrets;
 
-/// What bcrypt looks at. *Source*: Go's library refuses longer passwords.
+/// The maximum password length that bcrypt uses. *Source*: Go's bcrypt library rejects longer
+/// passwords.
 const PASSWORD_BYTES_MAX: usize = 72;
 const TOO_LONG: &str = "bcrypt: password length exceeds 72 bytes";
 /// Compat: an etcd error that is not in its error table.
 pub(super) const NO_PASSWORD_USER: &str =
     "auth: authentication failed, password was given for no password user";
 
-/// Hashes and compares.
+/// Hashes and verifies passwords with limited concurrency.
 pub(super) struct Passwords {
     cost: u32,
     turns: Semaphore,
@@ -29,15 +30,17 @@ pub(super) struct Passwords {
 }
 
 impl Passwords {
-    /// Hashes will have this cost, and `concurrency` of them are computed at a time.
+    /// Creates a hasher with the given bcrypt cost that computes at most `concurrency` hashes at a
+    /// time.
     pub(super) fn new(cost: u32, concurrency: usize) -> Self {
         let turns = Semaphore::new(concurrency);
         Passwords { cost, turns, nobodys_hash: std::sync::OnceLock::new() }
     }
 
-    /// The hash of a password as commands carry it: base64 of bcrypt's text.
+    /// Returns a password's hash in the form that commands carry: the base64 encoding of the bcrypt
+    /// string.
     ///
-    /// *Errors*: a password that is too long, in etcd's words.
+    /// *Errors*: the password is too long; the message is etcd's.
     pub(super) async fn hash(&self, password: String) -> Result<String, ServeError> {
         if password.len() > PASSWORD_BYTES_MAX {
             return Err(ServeError::Unknown(TOO_LONG));
@@ -47,7 +50,7 @@ impl Passwords {
         Ok(STANDARD.encode(hashed))
     }
 
-    /// Whether a password matches a stored hash; `None` never matches.
+    /// Returns whether a password matches a stored hash. A hash of `None` never matches.
     pub(super) async fn verify(
         &self,
         password: String,
@@ -84,7 +87,7 @@ impl Passwords {
 
 fn hash_text(password: &str, cost: u32, salt: [u8; 16]) -> String {
     let parts = bcrypt::hash_with_salt(password.as_bytes(), cost, salt);
-    // Compat: the variant that Go's library writes.
+    // Compat: use the `$2a$` bcrypt variant, which Go's library writes.
     parts.expect("the cost was checked at the start").format_for_version(bcrypt::Version::TwoA)
 }
 
@@ -109,7 +112,7 @@ mod tests {
 
     #[tokio::test]
     async fn gos_hashes_are_understood() {
-        // golang.org/x/crypto/bcrypt, cost 4, of "pass".
+        // Use bcrypt cost 4. The 72-byte limit is that of `golang.org/x/crypto/bcrypt`.
         let passwords = Passwords::new(4, 1);
         let long = "x".repeat(72);
         let hashed = passwords.hash(long.clone()).await.expect("just short enough");

@@ -1,8 +1,9 @@
-//! When each lease ends, as the leader's clock says. Pure: time comes in as an argument.
+//! Tracks when each lease expires on the leader's clock. The code is pure: the time is passed as an
+//! argument.
 //!
-//! Invariants: there are deadlines only while this member leads (`term` is set). The store decides
-//! whether a lease exists: a deadline without a lease is dropped when it is found, and a lease
-//! without a deadline gets one when it is granted or when this member becomes the leader.
+//! Invariants: deadlines exist only while this member is the leader (`term` is set). The store
+//! decides whether a lease exists: a deadline without a lease is dropped when it is found, and a
+//! lease without a deadline gets one when it is granted or when this member becomes the leader.
 //! Must not know: the log, sockets, which lease has which keys.
 
 use std::collections::{BTreeSet, HashMap};
@@ -16,27 +17,28 @@ use crate::limits::LEASE_REVOKE_RETRY;
 /// A lease as stored when a leader's term starts.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct KnownLease {
-    /// Its id.
+    /// The lease ID.
     pub(crate) id: LeaseId,
-    /// The time it was granted for, in seconds.
+    /// The TTL that the lease was granted with, in seconds.
     pub(crate) granted_ttl_s: i64,
     /// The checkpointed remaining time in seconds; 0 when there is none.
     pub(crate) remaining_ttl_s: i64,
 }
 
-/// The answer to a renewal.
+/// The result of trying to renew a lease.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Renewal {
-    /// This member does not lead.
+    /// This member is not the leader.
     NotLeading,
     /// There is no deadline for this lease (yet).
     Unknown,
-    /// The deadline has passed; the revoke is under way.
+    /// The lease has expired and is being revoked.
     Expired,
-    /// The remaining time is on its way into the log, or got there since it was asked last: it must
-    /// be cleared after it, or a new leader would end the renewed lease early.
+    /// A checkpoint of the remaining TTL is being written to the log, or was written since the
+    /// caller last checked. The renewal must clear that checkpoint afterwards, or a new leader
+    /// would expire the renewed lease early.
     Checkpointing,
-    /// The deadline was moved.
+    /// The lease was renewed and its deadline extended.
     Renewed,
 }
 
@@ -44,14 +46,16 @@ pub(crate) enum Renewal {
 struct Deadline {
     at: Moment,
     ttl: Duration,
-    /// When this lease is looked at next; `at`, or later after a revoke was tried.
+    /// When the expiry scan next checks this lease: at the deadline `at`, or later once a revoke
+    /// was attempted.
     scan_at: Moment,
     checkpoint_at: Option<Moment>,
     checkpoints: Checkpoints,
 }
 
 impl Deadline {
-    /// The remaining time as the log has it; a renewal must clear it there.
+    /// Records that a checkpoint is issued, and returns the remaining TTL in seconds for the log. A
+    /// later renewal must clear the checkpoint.
     fn hand_out(&mut self, remaining: Duration) -> i64 {
         self.checkpoints.handed_out += 1;
         self.checkpoints.on_its_way = true;
@@ -63,13 +67,13 @@ impl Deadline {
 #[derive(Debug, Clone, Copy, Default)]
 struct Checkpoints {
     handed_out: u32,
-    /// The newest of them that a renewal has cleared.
+    /// The number of the latest checkpoint that a renewal has cleared.
     cleared: u32,
-    /// It is not known yet whether the newest is in the log.
+    /// Whether the latest checkpoint is still in flight, so that it may or may not be in the log.
     on_its_way: bool,
 }
 
-/// All deadlines of the leader.
+/// The deadlines of all leases, kept by the leader.
 #[derive(Debug)]
 pub(crate) struct Deadlines {
     checkpoint_interval: Duration,
@@ -84,8 +88,8 @@ fn seconds(seconds: i64) -> Duration {
 }
 
 impl Deadlines {
-    /// No deadlines; leases that are not renewed are checkpointed this often, and short ones more
-    /// often.
+    /// Creates an empty set of deadlines. Leases that are not renewed are checkpointed every
+    /// `checkpoint_interval`, and short leases more often.
     pub(crate) fn new(checkpoint_interval: Duration) -> Self {
         Deadlines {
             checkpoint_interval,
@@ -96,13 +100,13 @@ impl Deadlines {
         }
     }
 
-    /// The term in which this member leads and keeps time.
+    /// Returns the term in which this member is the leader and tracks deadlines, if any.
     pub(crate) fn term(&self) -> Option<u64> {
         self.term
     }
 
-    /// Starts a term as leader: every lease gets its remaining time (or its full time) and `extend`
-    /// on top, because its holder could not reach a leader for that long.
+    /// Starts a term as leader. Every lease gets its checkpointed remaining TTL (or its full TTL)
+    /// plus `extend`, because its holder could not reach a leader for that long.
     pub(crate) fn start_term(
         &mut self,
         term: u64,
@@ -127,7 +131,7 @@ impl Deadlines {
         *self = Deadlines::new(self.checkpoint_interval);
     }
 
-    /// A lease was granted. Nothing happens when this member does not lead.
+    /// Sets the deadline of a newly granted lease. Does nothing if this member is not the leader.
     pub(crate) fn granted(&mut self, id: LeaseId, ttl_s: i64, now: Moment) {
         if self.term.is_some() {
             let ttl = seconds(ttl_s);
@@ -135,7 +139,7 @@ impl Deadlines {
         }
     }
 
-    /// Whether the lease could be renewed now, without doing it.
+    /// Returns the result that renewing the lease would have, without renewing it.
     pub(crate) fn may_renew(&self, id: LeaseId, now: Moment) -> Renewal {
         match (self.term, self.by_id.get(&id)) {
             (None, _) => Renewal::NotLeading,
@@ -146,16 +150,16 @@ impl Deadlines {
         }
     }
 
-    /// How many times the remaining time was handed out, and whether the log may hold one that no
-    /// renewal has cleared.
+    /// Returns the number of checkpoints issued for a lease, and whether the log may contain one
+    /// that no renewal has cleared.
     pub(crate) fn checkpointed(&self, id: LeaseId) -> (u32, bool) {
         let checkpoints = self.by_id.get(&id).map(|deadline| deadline.checkpoints);
         let Checkpoints { handed_out, cleared, .. } = checkpoints.unwrap_or_default();
         (handed_out, handed_out != cleared)
     }
 
-    /// Moves the deadline of a lease to its full time from now. Whatever was handed out for the log
-    /// up to the count `cleared` must be cleared there.
+    /// Resets the deadline of a lease to its full TTL from `now`. The caller must already have
+    /// cleared the first `cleared` checkpoints in the log.
     pub(crate) fn renew(&mut self, id: LeaseId, cleared: u32, now: Moment) -> Renewal {
         let answer = self.may_renew(id, now);
         let (Renewal::Renewed, Some(deadline)) = (answer, self.by_id.get_mut(&id)) else {
@@ -170,8 +174,8 @@ impl Deadlines {
         answer
     }
 
-    /// The remaining times that were handed out in this term are in the log, or will never be, or
-    /// come before everything that is proposed from here on.
+    /// Marks the checkpoints issued for these leases in `term` as settled: each is in the log, will
+    /// never be, or is ordered before any later proposal.
     pub(crate) fn checkpoints_decided(&mut self, term: u64, ids: &[LeaseId]) {
         if self.term == Some(term) {
             for id in ids {
@@ -182,18 +186,18 @@ impl Deadlines {
         }
     }
 
-    /// The time a lease still has; zero when it is past.
+    /// Returns the time until a lease expires, or zero if it has expired.
     pub(crate) fn remaining(&self, id: LeaseId, now: Moment) -> Option<Duration> {
         self.by_id.get(&id).map(|deadline| now.until(deadline.at))
     }
 
-    /// The moment a lease ends.
+    /// Returns the time at which a lease expires.
     pub(crate) fn deadline(&self, id: LeaseId) -> Option<Moment> {
         self.by_id.get(&id).map(|deadline| deadline.at)
     }
 
-    /// At most `limit` leases whose time is over; each is given again only after a while, for the
-    /// case that its revoke failed.
+    /// Returns at most `limit` expired leases. Each is returned again after a delay, in case its
+    /// revoke failed.
     pub(crate) fn expired(&mut self, now: Moment, limit: usize) -> Vec<LeaseId> {
         let mut over = Vec::new();
         while over.len() < limit {
@@ -211,8 +215,9 @@ impl Deadlines {
         over
     }
 
-    /// The remaining time (whole seconds, rounded up) of every lease that has lost a second or
-    /// more. It is written to the log because another leader will soon take over.
+    /// Returns the remaining TTL (in seconds, rounded up) of every lease that has used up at least
+    /// a second. The caller writes these checkpoints to the log because another leader will soon
+    /// take over.
     pub(crate) fn all_checkpoints(&mut self, now: Moment) -> Vec<(LeaseId, i64)> {
         let mut all = Vec::new();
         for (id, deadline) in &mut self.by_id {
@@ -225,8 +230,8 @@ impl Deadlines {
         all
     }
 
-    /// At most `limit` leases whose remaining time (whole seconds, rounded up) is due to be
-    /// written into the log.
+    /// Returns at most `limit` leases that are due for a checkpoint, each with its remaining TTL
+    /// (in seconds, rounded up).
     pub(crate) fn due_checkpoints(&mut self, now: Moment, limit: usize) -> Vec<(LeaseId, i64)> {
         let mut due = Vec::new();
         while due.len() < limit {
@@ -249,7 +254,7 @@ impl Deadlines {
         due
     }
 
-    /// Drops the deadline of a lease that is gone.
+    /// Drops the deadline of a lease that was revoked.
     pub(crate) fn forget(&mut self, id: LeaseId) {
         if let Some(deadline) = self.by_id.remove(&id) {
             self.scans.remove(&(deadline.scan_at, id));
@@ -259,7 +264,7 @@ impl Deadlines {
         }
     }
 
-    /// Drops every deadline whose lease is gone.
+    /// Drops the deadlines of all leases that do not exist any more.
     pub(crate) fn retain(&mut self, exists: impl Fn(LeaseId) -> bool) {
         let gone: Vec<LeaseId> = self.by_id.keys().copied().filter(|id| !exists(*id)).collect();
         for id in gone {
@@ -267,7 +272,7 @@ impl Deadlines {
         }
     }
 
-    /// How many deadlines are kept.
+    /// Returns the number of tracked deadlines.
     pub(crate) fn len(&self) -> usize {
         self.by_id.len()
     }
@@ -289,8 +294,8 @@ impl Deadlines {
         self.schedule_checkpoint(id, now);
     }
 
-    /// Schedules a checkpoint at half the remaining time. A client that renews at a third causes
-    /// none, and a crash at most doubles the remaining time.
+    /// Schedules a checkpoint after half of the remaining TTL. A client that renews after a third
+    /// of the TTL causes no checkpoints, and a leader crash at most doubles the remaining TTL.
     fn schedule_checkpoint(&mut self, id: LeaseId, now: Moment) {
         let Some(deadline) = self.by_id.get_mut(&id) else { return };
         let remaining = now.until(deadline.at);
@@ -303,7 +308,8 @@ impl Deadlines {
     }
 }
 
-/// The last seconds of a lease are not worth an entry each.
+/// The minimum delay between checkpoints of a lease, so that its last seconds do not each cost a
+/// log entry.
 const CHECKPOINT_WAIT_MIN: Duration = Duration::from_secs(5);
 
 #[cfg(test)]

@@ -19,10 +19,10 @@ use crate::limits::{
 };
 use crate::member::Member;
 
-/// Deadlines of leases that are gone are swept when there are this many more than leases.
+/// Deadlines of revoked leases are removed once the deadlines outnumber the leases by this many.
 const SWEEP_SLACK: usize = 1024;
 
-/// Runs until the member stops.
+/// Expires and checkpoints leases whenever this member is the leader. Runs until the member stops.
 pub(crate) async fn run_expiry(member: Arc<Member>) {
     let mut changes = member.consensus().leadership_changes();
     let mut ticks = tokio::time::interval(LEASE_SCAN_INTERVAL);
@@ -54,11 +54,13 @@ impl LeaseExpiry {
         self.changed.notify_waiters();
     }
 
-    /// Order: first everything of earlier terms is applied here, or a clearing checkpoint that is
-    /// still on its way would be missed and a renewed lease ended early.
+    /// Sets the deadlines of all leases at the start of a term as leader.
     ///
-    /// The election timeout on top makes up for the time without a leader, and for renewals that
-    /// the one before answered until its own lease was over.
+    /// Order: all entries of earlier terms are applied first. Otherwise an in-flight entry that
+    /// clears a checkpoint would be missed, and a renewed lease would expire early.
+    ///
+    /// Each lease gets an extra election timeout. This covers the time without a leader, and
+    /// renewals that the previous leader accepted until its leader lease ran out.
     async fn start_term(&self, member: &Member, term: u64) {
         // A leader that lost its quorum may resume in the same term while an earlier revoke is
         // still in flight: a new command is ordered after that revoke.
@@ -90,8 +92,8 @@ impl LeaseExpiry {
         self.write_checkpoints(member, term).await;
     }
 
-    /// Revokes expired leases as fast as the log takes the commands. It starts no further revokes
-    /// after one scan interval, so that checkpoints and changes of leadership get their turn.
+    /// Revokes expired leases as fast as the log accepts the commands. Starts no further revokes
+    /// after one scan interval, so that checkpoints and leadership changes are still handled.
     async fn revoke_expired(&self, member: &Member, term: u64) {
         // Revokes count as pending writes, and must leave most of that limit to clients.
         let window = LEASE_REVOKES_IN_FLIGHT_MAX.min(member.config().limits.pending_writes / 4);
@@ -151,7 +153,8 @@ impl LeaseExpiry {
                 self.write(member, term, some).await;
             }
         };
-        // A member without a quorum must end all the same; its leases then begin again.
+        // A member without a quorum must still be able to stop. Its leases then restart without
+        // these checkpoints.
         if tokio::time::timeout(LEASE_HAND_OVER, written).await.is_err() {
             tracing::warn!(leases = all.len(), "failed to checkpoint some leases");
         }
@@ -174,7 +177,8 @@ impl LeaseExpiry {
         self.changed.notify_waiters();
     }
 
-    /// Revoked leases leave deadlines behind until they would have ended; bounds their number.
+    /// Bounds the number of stale deadlines. A revoked lease otherwise leaves its deadline behind
+    /// until it would have expired.
     fn sweep(&self, member: &Member) {
         let kept = self.deadlines.lock().len();
         if kept <= SWEEP_SLACK {
@@ -182,7 +186,8 @@ impl LeaseExpiry {
         }
         let ids: HashSet<LeaseId> = member.reader().leases().iter().map(|lease| lease.id).collect();
         if kept > ids.len() + SWEEP_SLACK {
-            // A lease that is granted after the list was made is not in it: it is looked up again.
+            // A lease granted after the list was taken is missing from it, so check the store
+            // again.
             let exists = |id| ids.contains(&id) || member.reader().lease(id).is_some();
             self.deadlines.lock().retain(exists);
         }

@@ -1,12 +1,11 @@
 //! Lease expiry on the leader: renewals, deadlines and checkpoints.
 //!
-//! Invariants: only the leader keeps deadlines; a lease is renewed by a leader that a quorum
+//! Invariants: only the leader keeps deadlines. A lease is renewed only by a leader that a quorum
 //! acknowledged less than an election timeout ago, and a new leader adds an election timeout to
-//! every lease, so that no renewed lease ends early; a checkpointed remaining time, also one that
-//! is still on its way into the log, is cleared through the log *before* the first renewal after it
-//! is answered, for the same reason; revokes and checkpoints carry the term in which they were
-//! decided, and are refused in any other.
-//! Must not know: gRPC.
+//! every lease, so no renewed lease expires early. For the same reason, a checkpoint of the
+//! remaining TTL, even one still in flight, is cleared through the log *before* the next renewal is
+//! acknowledged. Revokes and checkpoints carry the term in which they were decided, and are
+//! rejected in any other term. Must not know: gRPC.
 
 mod deadlines;
 mod keeper;
@@ -25,7 +24,7 @@ use deadlines::Deadlines;
 pub(crate) use keeper::run_expiry;
 pub(crate) use renew::LeaderCallHandler;
 
-/// What this member knows about the time of leases.
+/// This member's state for expiring leases.
 pub(crate) struct LeaseExpiry {
     deadlines: Mutex<Deadlines>,
     clock: Arc<dyn Clock>,
@@ -37,7 +36,7 @@ pub(crate) struct LeaseExpiry {
 }
 
 impl LeaseExpiry {
-    /// Nothing is known yet.
+    /// Creates the state without any deadlines.
     pub(crate) fn new(clock: Arc<dyn Clock>, checkpoint_interval: Duration) -> Self {
         LeaseExpiry {
             deadlines: Mutex::new(Deadlines::new(checkpoint_interval)),
@@ -48,17 +47,18 @@ impl LeaseExpiry {
         }
     }
 
-    /// Renewals that this member answered as leader.
+    /// Returns the number of renewals that this member handled as leader.
     pub(crate) fn renewed(&self) -> u64 {
         self.renewed.load(Ordering::Relaxed)
     }
 
-    /// Leases that this member, as leader, revoked because their time was up.
+    /// Returns the number of expired leases that this member revoked as leader.
     pub(crate) fn expired_total(&self) -> u64 {
         self.expired.load(Ordering::Relaxed)
     }
 
-    /// Hears of applied commands, in order, before their proposers do.
+    /// Handles a batch of applied commands. It is called in log order, before the proposers get
+    /// their responses.
     pub(crate) fn applied(&self, batch: &AppliedBatch) {
         let mut revoked = false;
         for outcome in &batch.outcomes {
@@ -75,7 +75,8 @@ impl LeaseExpiry {
         }
     }
 
-    /// All leases, the one that ends first first; by id where this member keeps no time.
+    /// Returns all lease IDs, earliest expiry first. On a member that tracks no deadlines, they are
+    /// ordered by ID.
     pub(crate) fn in_order_of_expiry(&self, reader: &Reader) -> Vec<LeaseId> {
         let mut ids: Vec<LeaseId> = reader.leases().into_iter().map(|lease| lease.id).collect();
         let deadlines = self.deadlines.lock();

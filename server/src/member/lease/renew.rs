@@ -1,4 +1,5 @@
-//! Keep-alive and time-to-live: the leader answers them, and the other members ask the leader.
+//! Lease keep-alive and time-to-live requests. The leader handles them, and other members forward
+//! them to the leader.
 
 use std::sync::Weak;
 use std::sync::atomic::Ordering;
@@ -22,15 +23,15 @@ use super::deadlines::Renewal;
 use crate::member::Member;
 use crate::member::error::ServeError;
 
-/// How long a member waits before it asks for the leader again. *Source*: etcd.
+/// The delay before a member retries forwarding a request to the leader. *Source*: etcd.
 const ASK_AGAIN: Duration = Duration::from_millis(50);
 
-/// Compat: etcd's word for a lease that does not exist, in a time-to-live answer.
+/// Compat: the TTL that etcd reports in a time-to-live response for a lease that does not exist.
 const TTL_OF_MISSING_S: i64 = -1;
 
-/// Why this member did not answer as the leader.
+/// The reason why this member could not handle a lease request as the leader.
 enum NotAnswered {
-    /// It is not the leader, or not yet; another member may be.
+    /// This member is not the leader, or not yet. Another member may be.
     NotLeading,
     Failed(ServeError),
 }
@@ -42,7 +43,8 @@ impl From<ServeError> for NotAnswered {
 }
 
 impl LeaseExpiry {
-    /// Renews a lease, here or at the leader: its time in seconds, 0 when it does not exist.
+    /// Renews a lease, locally or through the leader. Returns its TTL in seconds, or 0 if the lease
+    /// does not exist.
     pub(crate) async fn keep_alive(&self, member: &Member, id: LeaseId) -> Result<i64, ServeError> {
         let asked = async {
             loop {
@@ -61,7 +63,8 @@ impl LeaseExpiry {
         within_request_timeout(member, asked).await
     }
 
-    /// What is left of a lease, here or at the leader; the header is the caller's.
+    /// Returns the remaining TTL of a lease, locally or from the leader. The caller fills in the
+    /// response header.
     pub(crate) async fn time_to_live(
         &self,
         member: &Member,
@@ -116,7 +119,7 @@ impl LeaseExpiry {
                             self.renewed.fetch_add(1, Ordering::Relaxed);
                             return Ok(lease.granted_ttl_s);
                         }
-                        // The remaining time was handed out again meanwhile.
+                        // Another checkpoint was issued in the meantime, so try again.
                         Renewal::Checkpointing => {}
                         _ => return Err(NotAnswered::NotLeading),
                     }
@@ -147,7 +150,7 @@ impl LeaseExpiry {
         Ok(answer)
     }
 
-    /// Confirms with a quorum that this member leads and knows all leases.
+    /// Confirms with a quorum that this member is the leader and has applied all lease grants.
     async fn confirm_office(&self, member: &Member) -> Result<(), NotAnswered> {
         if !member.leadership().is_leader {
             return Err(NotAnswered::NotLeading);
@@ -166,7 +169,8 @@ async fn clear_checkpoint(member: &Member, id: LeaseId, term: u64) -> Result<(),
     member.propose_fenced(command::Request::LeaseCheckpoint(request), term).await.map(drop)
 }
 
-/// Asks the leader once; `None` if there was no answer and the caller may retry.
+/// Forwards a request to the leader once. Returns `None` if there was no result and the caller may
+/// retry.
 async fn ask(member: &Member, question: Question) -> Result<Option<Answered>, ServeError> {
     if member.leadership().is_leader {
         return Ok(None);
@@ -196,9 +200,10 @@ async fn within_request_timeout<T>(
     }
 }
 
-/// Answers what followers ask this member as the leader.
+/// Handles the requests that followers forward to this member as the leader.
 ///
-/// Invariant: consensus, which belongs to the member, does not hold the member.
+/// Invariant: the reference is weak, because the member owns the consensus layer, which owns this
+/// handler.
 pub(crate) struct LeaderCallHandler(pub(crate) Weak<Member>);
 
 impl raft::LeaderCalls for LeaderCallHandler {

@@ -1,4 +1,5 @@
-//! HTTP/2 frame by frame: unusual authorities, and bursts that must not end a connection.
+//! Frame-level HTTP/2 tests: unusual `:authority` values, and bursts that must not close a
+//! connection.
 
 use bytes::BufMut as _;
 use loona_hpack::{Decoder, Encoder};
@@ -22,7 +23,7 @@ const END_HEADERS: u8 = 4;
 const CANCEL: [u8; 4] = [0, 0, 0, 8];
 const RANGE: &str = "/etcdserverpb.KV/Range";
 const KEEP_ALIVE: &str = "/etcdserverpb.Lease/LeaseKeepAlive";
-/// More small frames than h2 tolerates by default with a window of 8 MiB.
+/// A number of small frames that exceeds what h2 tolerates by default with a window of 8 MiB.
 const MANY: u32 = 20_000;
 
 /// A client that queues frames and sends them in one burst when it waits for a response.
@@ -182,7 +183,8 @@ async fn a_replaced_authority_does_not_pass_the_check_of_foreign_hosts() {
 async fn small_messages_that_wait_for_their_handler_do_not_end_the_connection() {
     let node = one().await;
     let mut client = FrameClient::connect(&node, "localhost").await;
-    // The handler stalls, because its responses have no window. Each byte is a frame of its own.
+    // The handler stalls, because flow control blocks its responses. Each request byte is sent in
+    // its own frame.
     let stream = client.open_call(KEEP_ALIVE, &[]);
     let renewal = pb::LeaseKeepAliveRequest { id: 1 << 60 }.encode_to_vec();
     let message = [&[0, 0, 0, 0, 10], &renewal[..]].concat();

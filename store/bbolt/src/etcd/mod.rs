@@ -1,4 +1,5 @@
-//! What etcd keeps in its database: ten buckets, their rows read into types and written from them.
+//! The contents of etcd's database: ten buckets, whose entries are decoded into types and encoded
+//! from them.
 //!
 //! | bucket | key | value |
 //! |---|---|---|
@@ -11,7 +12,7 @@
 //! | `members`, `members_removed` | id in hexadecimal | JSON; `removed` |
 //! | `cluster` | `clusterVersion` | text |
 //!
-//! Invariant: what is written is what is read: a round trip keeps every row that is known here.
+//! Invariant: reading and then writing a database preserves every entry that this module knows.
 
 mod read;
 mod summary;
@@ -24,27 +25,27 @@ pub use read::{HistoryChange, contents, each_change};
 pub use summary::{Summary, summary};
 pub use write::write;
 
-/// The names of buckets, and of the rows of `meta`.
+/// The names of etcd's buckets, and of the keys in its `meta` bucket.
 pub mod names {
-    /// The history of keys.
+    /// The bucket with the revision history of all keys.
     pub const KEY: &str = "key";
-    /// Numbers of the whole.
+    /// The bucket with database-wide metadata, such as the consistent index.
     pub const META: &str = "meta";
-    /// Leases.
+    /// The bucket with the leases.
     pub const LEASE: &str = "lease";
-    /// Alarms.
+    /// The bucket with the active alarms.
     pub const ALARM: &str = "alarm";
-    /// The switch and the revision of users and roles.
+    /// The bucket with the auth-enabled flag and the auth revision.
     pub const AUTH: &str = "auth";
-    /// Users.
+    /// The bucket with the users.
     pub const AUTH_USERS: &str = "authUsers";
-    /// Roles.
+    /// The bucket with the roles.
     pub const AUTH_ROLES: &str = "authRoles";
-    /// Members.
+    /// The bucket with the cluster members.
     pub const MEMBERS: &str = "members";
-    /// Members that left.
+    /// The bucket with the IDs of removed members.
     pub const MEMBERS_REMOVED: &str = "members_removed";
-    /// The cluster's version.
+    /// The bucket with the cluster version.
     pub const CLUSTER: &str = "cluster";
 
     pub(crate) const CONSISTENT_INDEX: &[u8] = b"consistent_index";
@@ -63,13 +64,14 @@ pub mod names {
 /// *Source*: etcd's `leasepb.Lease`.
 #[derive(Clone, Copy, PartialEq, Eq, prost::Message)]
 pub struct EtcdLease {
-    /// Its id.
+    /// The lease ID.
     #[prost(int64, tag = "1")]
     pub id: i64,
-    /// *Units*: seconds, as granted.
+    /// The granted TTL. *Units*: seconds.
     #[prost(int64, tag = "2")]
     pub ttl_s: i64,
-    /// *Units*: seconds left at the last checkpoint; 0: none, the full time counts.
+    /// The remaining TTL at the last checkpoint, or 0 if there is none and the full TTL applies.
+    /// *Units*: seconds.
     #[prost(int64, tag = "3")]
     pub remaining_ttl_s: i64,
 }
@@ -77,53 +79,54 @@ pub struct EtcdLease {
 /// A member as etcd stores it.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct EtcdMember {
-    /// Its id.
+    /// The member ID.
     pub id: u64,
-    /// Empty until it was started.
+    /// The member's name. It is empty until the member has started.
     pub name: String,
-    /// Where its peers reach it.
+    /// The URLs at which other members reach this member.
     pub peer_urls: Vec<String>,
-    /// Where clients reach it.
+    /// The URLs at which clients reach this member.
     pub client_urls: Vec<String>,
-    /// Whether it only receives the log.
+    /// Whether the member is a learner, which receives the log but does not vote.
     pub is_learner: bool,
 }
 
-/// Everything but the history of keys.
+/// The contents of an etcd database, except for the key history.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct Contents {
     /// The index of the last applied entry.
     pub consistent_index: u64,
-    /// Its term.
+    /// The term of the last applied entry.
     pub term: u64,
-    /// The revision that the history is compacted at, if it ever was.
+    /// The revision of the latest scheduled compaction, if there was one.
     pub scheduled_compaction: Option<i64>,
-    /// The compacted revision whose superseded rows are all gone.
+    /// The revision of the latest compaction that has finished deleting obsolete key versions.
     pub finished_compaction: Option<i64>,
-    /// etcd's version of the layout, as `3.7.0`; empty before 3.6.
+    /// etcd's storage version, such as `3.7.0`. It is empty before etcd 3.6.
     pub storage_version: String,
-    /// The cluster's version, as `3.7.0`.
+    /// The cluster version, such as `3.7.0`.
     pub cluster_version: String,
-    /// By rising id, read as unsigned.
+    /// The leases, in ascending order of their IDs as unsigned numbers.
     pub leases: Vec<EtcdLease>,
     /// Active alarms.
     pub alarms: Vec<AlarmMember>,
-    /// Whether requests need permissions.
+    /// Whether authentication is enabled.
     pub auth_enabled: bool,
-    /// The revision of users and roles; 0: the row is missing.
+    /// The revision of users and roles, or 0 if the entry is missing.
     pub auth_revision: u64,
-    /// By name.
+    /// The users, ordered by name.
     pub users: Vec<User>,
-    /// By name.
+    /// The roles, ordered by name.
     pub roles: Vec<Role>,
-    /// By id, as hexadecimal text.
+    /// The members, ordered by the hexadecimal text of their IDs.
     pub members: Vec<EtcdMember>,
-    /// Ids that will not be used again.
+    /// The IDs of removed members, which are never reused.
     pub removed_members: Vec<u64>,
 }
 
 impl Contents {
-    /// The revision that reads below are refused at; `None`: never compacted.
+    /// Returns the revision below which reads are rejected, or `None` if the history was never
+    /// compacted.
     pub fn compacted(&self) -> Option<i64> {
         self.scheduled_compaction.max(self.finished_compaction)
     }

@@ -1,7 +1,7 @@
-//! etcd's rows, read.
+//! Reads the entries of etcd's buckets.
 //!
-//! Invariant: a row that is not what its bucket promises is an error that names bucket and row;
-//! buckets and rows of `meta` that are unknown here are skipped, as etcd does.
+//! Invariant: an entry in the wrong format for its bucket is an error that names the bucket and the
+//! entry; unknown buckets and unknown keys in `meta` are skipped, as in etcd.
 
 use proto::authpb::{Role, User};
 use proto::etcdserverpb::AlarmMember;
@@ -12,24 +12,25 @@ use crate::error::BboltError;
 use crate::reader::{BucketValue, Database};
 use crate::source::ByteSource;
 
-/// A change of a key, as the history keeps it.
+/// One change to a key, as stored in the history.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct HistoryChange<'a> {
-    /// The row's name: 17 bytes, 18 for a tombstone.
+    /// The entry's key in the bucket, which encodes the revision: 17 bytes, or 18 for a tombstone.
     pub name: &'a [u8],
-    /// The revision.
+    /// The main revision of the change.
     pub main: i64,
-    /// The number of the change within it.
+    /// The index of the change within its revision.
     pub sub: i64,
-    /// Whether it removes its key.
+    /// Whether the change deletes the key.
     pub tombstone: bool,
-    /// `mvccpb.KeyValue`; empty for the mark that a restore with a raised revision leaves.
+    /// The encoded `mvccpb.KeyValue`. It is empty for the marker that a restore with a bumped
+    /// revision leaves.
     pub value: &'a [u8],
 }
 
-/// Visits the whole history, in the order in which it happened.
+/// Visits the whole history in revision order.
 ///
-/// *Errors*: damage, invalid names, and the visitor's.
+/// *Errors*: damaged pages, invalid revision keys, and errors of the visitor.
 pub fn each_change<S: ByteSource, E: From<BboltError>>(
     database: &Database<S>,
     visit: &mut dyn FnMut(HistoryChange<'_>) -> Result<(), E>,
@@ -44,9 +45,10 @@ pub fn each_change<S: ByteSource, E: From<BboltError>>(
     })
 }
 
-/// Reads everything but the history.
+/// Reads everything except the key history.
 ///
-/// *Errors*: damage, and rows that are not in etcd's format. A missing bucket counts as empty.
+/// *Errors*: damaged pages, and entries that are not in etcd's format. A missing bucket counts as
+/// empty.
 pub fn contents<S: ByteSource>(database: &Database<S>) -> Result<Contents, BboltError> {
     let mut contents = Contents::default();
     each(database, names::META, |key, value| contents.meta(key, value))?;
@@ -115,7 +117,7 @@ impl Contents {
     }
 }
 
-/// Visits the plain rows of an outermost bucket.
+/// Visits the key-value pairs of a top-level bucket.
 fn each<S: ByteSource>(
     database: &Database<S>,
     name: &'static str,
@@ -137,7 +139,7 @@ fn odd(bucket: &'static str, row: &[u8]) -> BboltError {
     BboltError::row(bucket, format!("cannot be read: {shown}"))
 }
 
-/// Main, sub, and whether it is a tombstone.
+/// Parses a revision key into its main revision, sub revision and tombstone flag.
 pub(super) fn revision(bucket: &'static str, name: &[u8]) -> Result<(i64, i64, bool), BboltError> {
     let tombstone = match name.len() {
         17 => false,

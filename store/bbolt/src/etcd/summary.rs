@@ -10,24 +10,24 @@ use crate::error::BboltError;
 use crate::reader::{BucketValue, Database};
 use crate::source::ByteSource;
 
-/// A database file in numbers.
+/// Summary statistics of a database file.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Summary {
     /// CRC-32C of all buckets' names, keys and values, in order.
     pub hash: u32,
-    /// The revision of the newest row.
+    /// The revision of the latest change.
     pub revision: i64,
-    /// Keys that exist at that revision.
+    /// The number of keys that exist at the latest revision.
     pub total_keys: u64,
-    /// *Units*: bytes of all pages.
+    /// The total size of all pages. *Units*: bytes.
     pub total_bytes: u64,
-    /// etcd's version of the layout; empty before 3.6.
+    /// etcd's storage version. It is empty before etcd 3.6.
     pub version: String,
 }
 
-/// Checks how the file's pages hang together, then reads every row.
+/// Checks the file's consistency, then reads every entry to compute the summary.
 ///
-/// *Errors*: damage. *Units*: it takes memory for every key.
+/// *Errors*: the file is damaged. *Units*: keeps every key in memory.
 pub fn summary<S: ByteSource>(database: &Database<S>) -> Result<Summary, BboltError> {
     database.check()?;
     let mut sum = Summary { total_bytes: database.bytes(), ..Summary::default() };

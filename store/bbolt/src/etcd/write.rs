@@ -1,4 +1,4 @@
-//! etcd's rows, written.
+//! Writes the entries of etcd's buckets.
 
 use std::collections::BTreeMap;
 use std::io::{Seek, Write};
@@ -10,10 +10,10 @@ use super::{Contents, EtcdMember, names};
 use crate::error::BboltError;
 use crate::writer::{BboltWriter, BucketWriter};
 
-/// Writes a whole database: the history first, as `key_values` gives it, then all else. Returns the
-/// file and its length in bytes.
+/// Writes a whole database: first the history that `key_values` produces, then the other buckets.
+/// Returns the file and its length in bytes.
 ///
-/// *Errors*: the writer's and those of `key_values`. *Durability*: none.
+/// *Errors*: those of the writer and of `key_values`. *Durability*: none.
 pub fn write<W: Write + Seek, E: From<BboltError>>(
     file: W,
     key_values: impl FnOnce(&mut BucketWriter<'_, W>) -> Result<Contents, E>,
@@ -26,7 +26,7 @@ pub fn write<W: Write + Seek, E: From<BboltError>>(
     Ok(writer.finish()?)
 }
 
-/// Sorted rows.
+/// The entries of a bucket, sorted by key.
 type SortedRows = BTreeMap<Vec<u8>, Vec<u8>>;
 
 impl Contents {
@@ -36,7 +36,8 @@ impl Contents {
         let lease =
             |lease: &super::EtcdLease| (lease.id.to_be_bytes().to_vec(), lease.encode_to_vec());
         bucket(names::LEASE, self.leases.iter().map(lease).collect())?;
-        // Compat: an alarm of no member and no kind would be an empty key, which bbolt refuses.
+        // Compat: an alarm without a member and a type would encode as an empty key, which bbolt
+        // rejects.
         let alarms = self.alarms.iter().map(|alarm| (alarm.encode_to_vec(), Vec::new()));
         bucket(names::ALARM, alarms.filter(|(key, _)| !key.is_empty()).collect())?;
         bucket(names::AUTH, self.auth_rows())?;
@@ -71,7 +72,7 @@ impl Contents {
         rows
     }
 
-    /// The voters, as etcd's `raftpb.ConfState`.
+    /// Returns the voters and learners as the JSON of etcd's `raftpb.ConfState`.
     fn conf_state(&self) -> Value {
         let ids = |learner: bool| -> Vec<u64> {
             let side = self.members.iter().filter(|member| member.is_learner == learner);
@@ -88,7 +89,7 @@ impl Contents {
 
     fn auth_rows(&self) -> SortedRows {
         let mut rows = SortedRows::new();
-        // Compat: etcd writes the switch when it is first turned.
+        // Compat: etcd writes `authEnabled` only once authentication has been enabled.
         if self.auth_enabled {
             rows.insert(names::AUTH_ENABLED.to_vec(), vec![1]);
         }
@@ -113,7 +114,7 @@ fn revision_name(main: i64) -> Vec<u8> {
     name
 }
 
-/// Compat: sixteen digits or fewer, as etcd prints ids.
+/// Formats a member ID as a key. Compat: hexadecimal without leading zeros, as etcd prints IDs.
 fn id_text(id: u64) -> Vec<u8> {
     format!("{id:x}").into_bytes()
 }

@@ -1,4 +1,4 @@
-//! The three layouts, each as the rows it writes and the way it reads.
+//! The three storage layouts, each defined by the rows that it writes and how it reads them.
 
 use std::path::{Path, PathBuf};
 
@@ -12,13 +12,14 @@ use store::{Revision, RowRevision};
 use crate::BenchResult;
 use crate::workload::{Put, SupersededRow, Workload};
 
-/// Families in the database; a layout uses as many as it needs.
+/// The column families of the database. A layout uses as many as it needs.
 const FAMILIES: [&str; 3] = ["one", "two", "three"];
 
-/// A key with its value, or a row with the key of its version.
+/// A key and its value, or a row key and the corresponding version key.
 type BytesPair = (Box<[u8]>, Box<[u8]>);
 
-/// What a layout must be able to do. `list` answers the bytes of the values read.
+/// The operations that are measured for each layout. `list` returns the total size of the values
+/// read.
 pub(crate) trait Layout: Sized {
     const NAME: &str;
     fn open(path: &Path, block_bytes: usize) -> BenchResult<Self>;
@@ -27,12 +28,12 @@ pub(crate) trait Layout: Sized {
     fn list(&self, workload: &Workload, at: Revision, limit: usize) -> BenchResult<usize>;
     fn get(&self, workload: &Workload, number: usize) -> BenchResult<usize>;
     fn events(&self, workload: &Workload, from: Revision, limit: usize) -> BenchResult<usize>;
-    /// Every revision in the order of revisions.
+    /// Visits every row in revision order.
     fn in_order(&self, visit: &mut dyn FnMut(&[u8], &[u8])) -> BenchResult<()>;
     fn compact(&self, workload: &Workload, rows: &[SupersededRow]) -> BenchResult<()>;
 }
 
-/// A database with the engine's settings for the history of keys, in every family.
+/// A database in which every column family has the engine's settings for the key history.
 pub(crate) struct Database {
     db: DB,
     path: PathBuf,
@@ -104,7 +105,7 @@ impl Database {
         Ok(self.db.flush_cfs_opt(&families.each_ref(), &FlushOptions::default())?)
     }
 
-    /// Waits until no compaction is left to do.
+    /// Waits until RocksDB has no pending compactions.
     pub(crate) fn settle(&self) -> BenchResult<()> {
         Ok(self.db.wait_for_compact(&WaitForCompactOptions::default())?)
     }
@@ -130,7 +131,7 @@ impl Database {
     }
 }
 
-/// `main` big-endian, `_`, `sub` big-endian: etcd's row key.
+/// Encodes etcd's row key: `main` big-endian, `_`, `sub` big-endian.
 fn row_key(at: RowRevision) -> Vec<u8> {
     let mut key = Vec::with_capacity(17);
     key.extend_from_slice(&at.main.0.to_be_bytes());
@@ -139,7 +140,8 @@ fn row_key(at: RowRevision) -> Vec<u8> {
     key
 }
 
-/// The key, an end mark, the row. (A real one would have to escape zeros in keys.)
+/// Encodes a version key: the key, a terminator and the row key. A production layout would have to
+/// escape zero bytes in keys.
 fn version_key(key: &[u8], at: RowRevision) -> Vec<u8> {
     [key, &[0], &row_key(at)].concat()
 }
@@ -154,7 +156,7 @@ fn row_of(key: &[u8]) -> RowRevision {
     RowRevision::new(i64::from_be_bytes(main), u32::from_be_bytes(sub))
 }
 
-/// (a) `row → KeyValue`.
+/// Layout (a): `row → KeyValue`.
 pub(crate) struct Revisions(Database);
 
 impl Layout for Revisions {
@@ -210,11 +212,11 @@ impl Layout for Revisions {
     }
 }
 
-/// (b) `key, row → KeyValue` and `row → key`.
+/// Layout (b): `key, row → KeyValue` and `row → key`.
 pub(crate) struct Versions(Database);
 
 impl Versions {
-    /// The version keys of rows of the second family.
+    /// Reads rows of the second column family, and returns each row key with its version key.
     fn version_keys(&self, from: &[u8], limit: usize) -> BenchResult<Vec<BytesPair>> {
         let rows = self.0.rows_from(1, from).take(limit);
         rows.map(|row| {
@@ -246,7 +248,7 @@ impl Layout for Versions {
         self.0.write(batch)
     }
 
-    /// Reads on through the versions: each is met, the wanted one of each key is taken.
+    /// Scans all versions in order and picks the wanted version of each key.
     fn list(&self, workload: &Workload, at: Revision, limit: usize) -> BenchResult<usize> {
         let page = workload.page(at, limit);
         let Some((first, _)) = page.first() else { return Ok(0) };
@@ -299,11 +301,12 @@ impl Layout for Versions {
     }
 }
 
-/// (c) `key → newest KeyValue`, `key, row → older KeyValue`, `row → key`.
+/// Layout (c): `key → newest KeyValue`, `key, row → older KeyValue`, `row → key`.
 pub(crate) struct Current(Database);
 
 impl Current {
-    /// Reads rows wherever they are by now.
+    /// Reads each row from the column family that currently holds it: newest values or older
+    /// values.
     fn read_rows(
         &self,
         workload: &Workload,
@@ -337,7 +340,7 @@ impl Layout for Current {
         &self.0
     }
 
-    /// An overwrite reads the value that it moves to the history.
+    /// Writes the puts. An overwrite must read the old value to move it to the history.
     fn write(&self, _: &Workload, puts: &[Put]) -> BenchResult<()> {
         let mut batch = WriteBatch::default();
         for put in puts {
@@ -378,7 +381,8 @@ impl Layout for Current {
             let Some((_, last)) = rows.last() else { return Ok(()) };
             from = [&row_key(*last), &[0][..]].concat();
             let wanted: Vec<Vec<u8>> = rows.iter().map(|(key, at)| version_key(key, *at)).collect();
-            // An older value is tried first: the newest ones are fetched where that finds nothing.
+            // Look among the older values first, and fall back to the newest value if nothing is
+            // found.
             let older = self.0.db.batched_multi_get_cf(self.0.family(1), &wanted, false);
             for ((key, at), older) in rows.iter().zip(older) {
                 match older? {

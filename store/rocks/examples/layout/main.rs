@@ -3,9 +3,8 @@
 //! `cargo run --release -p engram-store-rocks --example layout -- [keys] [value bytes] [block
 //! bytes]`
 //!
-//! Every layout lives through the same history: all keys put in scattered order, all overwritten in
-//! another order, then read, compacted and rewritten. The key index in memory is the same for all
-//! three.
+//! Every layout runs the same workload: all keys are put in scattered order, overwritten in another
+//! order, then read, compacted and rewritten. The in-memory key index is the same for all three.
 #![expect(clippy::disallowed_methods, reason = "a measurement reads the clock and its arguments")]
 
 mod layouts;
@@ -21,14 +20,14 @@ use workload::Workload;
 
 type BenchResult<T> = Result<T, Box<dyn Error>>;
 
-/// Puts in one write batch: what one log entry carries under load.
+/// The number of puts in one write batch, which is typical of one log entry under load.
 const BATCH_PUTS: usize = 64;
 
-/// One line of the table: what was measured, the number with its unit, per layout.
+/// The measurements of one layout: for each line of the table, a label with its unit and a value.
 struct LayoutMeasurement(Vec<(&'static str, f64)>);
 
 impl LayoutMeasurement {
-    /// Runs something and notes the time per item. *Units*: microseconds.
+    /// Runs a closure and records the time per item. *Units*: microseconds.
     fn time<T>(
         &mut self,
         what: &'static str,
@@ -42,7 +41,7 @@ impl LayoutMeasurement {
         Ok(result)
     }
 
-    /// Runs something three times and notes the best, for reads of a moment.
+    /// Runs a closure three times and records the best time per item. It is meant for short reads.
     fn best<T>(
         &mut self,
         what: &'static str,
@@ -194,7 +193,8 @@ fn compact<L: Layout>(
     Ok(())
 }
 
-/// What this process caused to be written. *Units*: bytes; 0 if the system does not report it.
+/// Returns the amount of data that this process has written to disk. *Units*: bytes; 0 if the
+/// system does not report it.
 fn written_bytes() -> u64 {
     let io = std::fs::read_to_string("/proc/self/io").unwrap_or_default();
     let line = io.lines().find_map(|line| line.strip_prefix("write_bytes: "));

@@ -1,4 +1,4 @@
-//! The history that every layout lives through, and the key index that goes with it.
+//! The workload that every layout runs, and its key index.
 
 use std::ops::ControlFlow;
 
@@ -9,7 +9,8 @@ use store::engine::Direction;
 use store::index::{At, Compaction, HistoryRow, KeyIndex};
 use store::{Revision, RowRevision};
 
-/// One put, ready to be written: the row, the encoded KeyValue, and the row it supersedes.
+/// A put that is ready to be written: its row, the encoded KeyValue, and the row that it
+/// supersedes.
 pub(crate) struct Put {
     pub(crate) key: Vec<u8>,
     pub(crate) at: RowRevision,
@@ -42,9 +43,9 @@ impl Workload {
             .into_bytes()
     }
 
-    /// A put of every key, in the order of the given round; the index learns them.
+    /// Returns a put for every key, in the order of the given round, and adds them to the index.
     pub(crate) fn puts(&mut self, round: usize) -> Vec<Put> {
-        // 7919 is a prime: each round visits every key once, in an order of its own.
+        // 7919 is prime, so each round visits every key once, in a different order.
         let order = (0..self.keys).map(|number| (number * 7919 + round * 13) % self.keys);
         order.collect::<Vec<_>>().into_iter().map(|number| self.put(number)).collect()
     }
@@ -66,7 +67,8 @@ impl Workload {
         Put { key, at, before, encoded: message.encode_to_vec() }
     }
 
-    /// Half of it text that repeats, half of it noise: compresses about as JSON objects do.
+    /// Generates a value that is half repeated text and half noise, so that it compresses about as
+    /// well as JSON objects.
     fn value(&self, number: usize) -> Vec<u8> {
         let text = b"{\"apiVersion\":\"v1\",\"kind\":\"Pod\",\"metadata\":{\"name\":";
         let mut noise = scatter(number as u64 ^ self.revision as u64);
@@ -84,12 +86,12 @@ impl Workload {
         Revision(self.revision)
     }
 
-    /// A revision half-way through the overwrites.
+    /// Returns the revision half-way through the overwrites.
     pub(crate) fn middle(&self) -> Revision {
         Revision(self.revision - self.keys as i64 / 2)
     }
 
-    /// The first keys from the middle of the key space with their rows at a revision.
+    /// Returns up to `limit` keys from the middle of the key space, with their rows at a revision.
     pub(crate) fn page(&self, at: Revision, limit: usize) -> Vec<(Vec<u8>, RowRevision)> {
         let mut page = Vec::with_capacity(limit);
         let from = b"/registry/pods/namespace-050";
@@ -104,7 +106,7 @@ impl Workload {
         self.index.get(key, At::Latest).is_some_and(|state| state.modified == at)
     }
 
-    /// Every row that a compaction at the newest revision drops, in the order of keys.
+    /// Compacts the index at the newest revision, and returns the dropped rows in key order.
     pub(crate) fn superseded(&mut self) -> Vec<SupersededRow> {
         let keys = self.page_all();
         let old: Vec<_> = keys
@@ -119,7 +121,7 @@ impl Workload {
         old
     }
 
-    /// The newest row of every key, in the order of revisions: what a restart reads back.
+    /// Returns the newest row of every key in revision order, as a restart reads them.
     pub(crate) fn rows_in_order(&self) -> Vec<(Vec<u8>, HistoryRow)> {
         let mut rows = Vec::with_capacity(self.keys);
         self.index.scan(b"", None, At::Latest, Direction::Ascending, &mut |key, state| {
@@ -148,7 +150,7 @@ impl Workload {
     }
 }
 
-/// A fixed scrambling of numbers (the finaliser of splitmix64).
+/// Scrambles a number deterministically, with the finalizer of splitmix64.
 fn scatter(number: u64) -> u64 {
     let mixed = number.wrapping_add(0x9E37_79B9_7F4A_7C15);
     let mixed = (mixed ^ (mixed >> 30)).wrapping_mul(0xBF58_476D_1CE4_E5B9);

@@ -1,8 +1,9 @@
-//! A cluster on which one client runs one operation after the other and records each.
+//! The test bed of a scenario: a cluster on which one client runs operations sequentially and
+//! records each.
 //!
-//! Invariant: no other client writes, so the acknowledged writes are the store's order.
+//! Invariant: no other client writes, so the acknowledged writes are the store's complete history.
 //!
-//! Must not know: which fault a scenario looks for.
+//! Must not know: which bug a scenario looks for.
 
 use std::ops::Range;
 use std::path::Path;
@@ -24,19 +25,20 @@ use crate::pause;
 use crate::process::POLL;
 use crate::rounds::client;
 
-/// How long a write may take, with its repetitions.
+/// How long a write may take, including retries.
 const PATIENCE: Duration = Duration::from_secs(30);
 /// How long a watch may take to receive its events.
 const WATCH_PATIENCE: Duration = Duration::from_secs(6);
 
-/// A cluster and what was done to it.
+/// A cluster and the operations that a scenario has performed on it.
 pub(super) struct ScenarioBench {
     pub(super) cluster: OwnCluster,
     pub(super) clock: Instant,
-    /// The member whose clients write.
+    /// The index of the member that receives the client's requests.
     pub(super) asked: usize,
     operations: Vec<Operation>,
-    /// The store's changes, where they are not what was acknowledged here.
+    /// The store's changes as a watch reported them. If set, they replace the acknowledged writes
+    /// as the history.
     known: Option<Vec<StoreChange>>,
     line: Option<(usize, ClientLine)>,
 }
@@ -52,7 +54,7 @@ impl ScenarioBench {
         self.cluster.version.clone()
     }
 
-    /// Puts a key; gives the revision.
+    /// Puts a key, and returns the revision.
     pub(super) async fn put(&mut self, key: &str, value: &str) -> Result<i64> {
         let noted = ClientAction::Write { value: noted_value(value.as_bytes()) };
         let value = value.to_owned();
@@ -83,23 +85,23 @@ impl ScenarioBench {
         Ok(())
     }
 
-    /// Deletes a key; gives the revision.
+    /// Deletes a key, and returns the revision.
     pub(super) async fn delete(&mut self, key: &str) -> Result<i64> {
         self.note(key, None, async |kv, key| client::delete(kv, key).await).await
     }
 
-    /// Reads a key; gives the store's revision.
+    /// Reads a key, and returns the store's revision.
     pub(super) async fn read(&mut self, key: &str) -> Result<i64> {
         self.note(key, None, async |kv, key| client::read(kv, key).await).await
     }
 
-    /// The revision that a member answers at; the request is not noted.
+    /// Returns a member's current revision. The request is not recorded.
     pub(super) async fn newest_revision(&self, at: usize) -> Result<i64> {
         let mut kv = KvClient::new(self.cluster.sites()[at].access.dial().await?);
         Ok(client::read(&mut kv, "newest").await?.0)
     }
 
-    /// Asks until there is an answer, and notes it.
+    /// Retries a request until it succeeds, and records it.
     async fn note(
         &mut self,
         key: &str,
@@ -128,7 +130,7 @@ impl ScenarioBench {
         u64::try_from(self.clock.elapsed().as_nanos()).unwrap_or(u64::MAX)
     }
 
-    /// A line to the member that is asked, kept for the next time.
+    /// Returns a cached connection to the member that receives the requests.
     fn line(&mut self) -> Result<ClientLine> {
         if let Some((of, line)) = &self.line
             && *of == self.asked
@@ -140,7 +142,7 @@ impl ScenarioBench {
         Ok(line)
     }
 
-    /// Opens a watch on all keys at a member.
+    /// Opens a watch on all keys on a member.
     pub(super) async fn watch(
         &self,
         at: usize,
@@ -153,8 +155,8 @@ impl ScenarioBench {
         WatchStream::open(line, &site.name, self.clock, asked, asks_progress).await
     }
 
-    /// Takes the store's changes from the events that a watch received: a write that was sent twice
-    /// may have been applied twice.
+    /// Takes the store's changes from the events that a watch received, because a retried write may
+    /// have been applied twice.
     pub(super) fn believe(&mut self, watch: &WatchRecord) {
         let received = watch.responses.iter().filter_map(|response| match &response.kind {
             ResponseKind::Changes(changes) => Some(changes.clone()),
@@ -163,7 +165,7 @@ impl ScenarioBench {
         self.known = Some(received.flatten().collect());
     }
 
-    /// The store's changes.
+    /// Returns the store's changes in order.
     fn order(&self) -> Vec<StoreChange> {
         if let Some(known) = &self.known {
             return known.clone();
@@ -179,12 +181,13 @@ impl ScenarioBench {
         changes.collect()
     }
 
-    /// What the checkers say.
+    /// Runs the checkers, and returns their findings.
     pub(super) fn findings(&self, watches: &[WatchRecord]) -> Vec<Finding> {
         let order = self.order();
         let mut findings: Vec<Finding> =
             watches.iter().filter_map(|watch| watch_record::check(&order, watch)).collect();
-        // Where a revision was given twice there is no order to compare answers with.
+        // If a revision was assigned twice, there is no valid order, so check the responses against
+        // an empty order.
         let order =
             revision::Order::of_some_keys(&order).or_else(|_| revision::Order::of_some_keys(&[]));
         if let Ok(order) = order {
@@ -194,7 +197,8 @@ impl ScenarioBench {
     }
 }
 
-/// Reads until each watch of the stream has received `last` or has ended, or time is up.
+/// Reads until each watch of the stream has received revision `last` or has ended, or until the
+/// timeout.
 pub(super) async fn read_to(mut stream: WatchStream, last: i64) -> Vec<WatchRecord> {
     let reading = async {
         while !stream.records().iter().all(|record| is_complete(record, last)) {
@@ -202,7 +206,7 @@ pub(super) async fn read_to(mut stream: WatchStream, last: i64) -> Vec<WatchReco
         }
         anyhow::Ok(())
     };
-    // What is missing then is the checkers' business.
+    // Ignore a timeout, because the checkers report any missing events.
     let _ = tokio::time::timeout(WATCH_PATIENCE, reading).await;
     stream.end(last)
 }
@@ -217,7 +221,7 @@ pub(super) fn all_keys() -> KeyRange {
     KeyRange { from: String::new(), to: None }
 }
 
-/// Waits between two looks.
+/// Sleeps for one poll interval.
 pub(super) async fn look_again() {
     pause::pause(POLL).await;
 }

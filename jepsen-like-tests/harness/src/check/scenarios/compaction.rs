@@ -1,4 +1,4 @@
-//! Crashes while history is compacted.
+//! The scenario in which a member crashes during a compaction.
 
 use std::path::Path;
 use std::time::Duration;
@@ -11,15 +11,17 @@ use crate::check::own_cluster::ClusterPlan;
 use crate::check::traffic::compact;
 use crate::pause;
 
-/// By default, etcd compacts this many revisions at a time.
+/// The number of revisions that etcd compacts in one batch by default.
 const COMPACTED_AT_ONCE: usize = 1_000;
-/// Keys of one transaction; etcd takes up to 128.
+/// The number of keys per transaction. etcd accepts up to 128.
 const KEYS_AT_ONCE: usize = 111;
-/// Moments of a kill after the compaction's answer, in milliseconds, each on a fresh member.
+/// The delays between the compaction's response and the kill, in milliseconds. Each is tried on a
+/// fresh member.
 const KILLS_AFTER_MS: [u64; 10] = [15, 25, 40, 10, 60, 20, 5, 30, 50, 0];
 
-/// The last revision of a full batch is a delete, and the newest there is. Killed once the batch is
-/// gone and before the compaction has noted its end, the member must still know its revision.
+/// Compacts a full batch whose last revision is a delete and is also the store's newest revision. A
+/// member that is killed after the batch is removed, but before the compaction is recorded as
+/// finished, must still know its revision.
 pub(super) async fn crash_in_compaction(
     plan: &ClusterPlan,
     folder: &Path,

@@ -1,10 +1,12 @@
-//! Scenarios: the few steps that led to a known fault of etcd, done again on a fresh cluster.
+//! Scenarios: short sequences of steps that reproduce known etcd bugs on a fresh cluster.
 //!
-//! Each ends with the checkers of `check`; none looks for a fault by its name. One that finds
-//! nothing where its fault is known would be a defect: `known-faults` runs them on such an etcd.
+//! Each scenario ends with the general checkers of `check`; none has a check specific to its bug. A
+//! scenario that finds nothing on an etcd that has the bug is defective, so `known-faults` runs
+//! them on such an etcd.
 //!
 //! # Source
-//! etcd's changelogs and issues, by the numbers beside each scenario.
+//!
+//! etcd's changelogs and issues, whose numbers are given with each scenario.
 
 mod bench;
 mod compaction;
@@ -21,7 +23,7 @@ use clap::ValueEnum;
 use super::own_cluster::ClusterPlan;
 use bench::ScenarioBench;
 
-/// A known way to a fault.
+/// A sequence of steps that reproduces a known etcd bug.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
 pub(crate) enum Scenario {
     /// SIGKILL while a compaction removes the newest revision, a delete (etcd #17780)
@@ -39,7 +41,7 @@ pub(crate) enum Scenario {
 }
 
 impl Scenario {
-    /// The promise that its fault breaks.
+    /// Returns the guarantee that the scenario's bug violates.
     pub(crate) fn breaks(self) -> Promise {
         match self {
             Self::CrashInCompaction => Promise::RevisionRises,
@@ -50,7 +52,7 @@ impl Scenario {
         }
     }
 
-    /// Members that it needs.
+    /// Returns the number of members that the scenario needs.
     fn members(self) -> usize {
         match self {
             Self::WatchOverSnapshot | Self::LeasesOfOldLeader => 3,
@@ -58,19 +60,19 @@ impl Scenario {
         }
     }
 
-    /// Its name on the command line.
+    /// Returns the scenario's name on the command line.
     pub(crate) fn name(self) -> String {
         self.to_possible_value().map_or_else(String::new, |value| value.get_name().to_owned())
     }
 
-    /// What it does, in a sentence without its full stop.
+    /// Returns a one-line description of the scenario, without a final period.
     pub(crate) fn says(self) -> String {
         let value = self.to_possible_value();
         value.and_then(|value| value.get_help().map(ToString::to_string)).unwrap_or_default()
     }
 
-    /// Plays it on a fresh cluster in `folder`; gives the version of the members, and what is
-    /// wrong.
+    /// Runs the scenario on a fresh cluster in `folder`. Returns the members' version and the
+    /// findings.
     pub(super) async fn play(
         self,
         plan: &ClusterPlan,

@@ -1,4 +1,5 @@
-//! Leases whose leader was away.
+//! A scenario that checks that a paused former leader does not revoke leases that clients kept
+//! renewing.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -18,17 +19,18 @@ use crate::check::lease_clients::renew;
 use crate::check::store_order::StoreOrder;
 use crate::check::watches::{WatchEnd, WatchPlan};
 
-/// Leases; etcd revokes sixteen at a time.
+/// The number of leases in the scenario. etcd revokes sixteen at a time.
 const LEASES: usize = 64;
-/// Their time to live.
+/// The TTL of each lease.
 const TTL: Duration = Duration::from_secs(4);
-/// How long the old leader is away beyond that.
+/// How long the old leader stays paused after the lease TTL has passed.
 const AWAY: Duration = Duration::from_secs(2);
-/// How long its leases are looked at after it is back: requests of its own may have waited.
+/// How long the leases are monitored after the old leader resumes, because its revoke requests may
+/// be delayed.
 const LOOKED_AT: Duration = Duration::from_secs(12);
 
-/// The leader is paused until its leases have run out on its own clock, while clients renew them
-/// with the new leader. Awake again, it must not end them.
+/// Pauses the leader until the leases have expired by its own clock, while clients renew them with
+/// the new leader. After resuming, the old leader must not revoke them.
 pub(super) async fn leases_of_old_leader(bench: &mut ScenarioBench) -> Result<Vec<Finding>> {
     let old = bench.cluster.leader().await?;
     bench.asked = (old + 1) % bench.cluster.size();
@@ -62,7 +64,7 @@ pub(super) async fn leases_of_old_leader(bench: &mut ScenarioBench) -> Result<Ve
     Ok(findings.collect())
 }
 
-/// Takes a lease and puts a key under it.
+/// Grants a lease and attaches a key to it.
 async fn take(bench: &ScenarioBench, line: ClientLine, key: String) -> Result<LeaseRecord> {
     let sent_ns = bench.now_ns();
     let request = LeaseGrantRequest { ttl: i64::try_from(TTL.as_secs())?, id: 0 };
@@ -74,7 +76,7 @@ async fn take(bench: &ScenarioBench, line: ClientLine, key: String) -> Result<Le
     Ok(LeaseRecord { id, key, renewals, revoked_ns: None })
 }
 
-/// Renews all leases again and again.
+/// Renews all leases repeatedly for the given time.
 async fn renew_all_for(
     bench: &ScenarioBench,
     line: &ClientLine,

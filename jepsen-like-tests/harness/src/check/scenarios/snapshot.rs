@@ -1,4 +1,4 @@
-//! A watch on a member that lags so far behind that it gets a snapshot.
+//! A scenario with a watch on a member that lags so far behind that it receives a snapshot.
 
 use anyhow::{Result, ensure};
 use checkers::watch_record::WatchRecord;
@@ -6,13 +6,13 @@ use checkers::watch_record::WatchRecord;
 use super::bench::{ScenarioBench, read_to};
 use crate::check::faults::send_snapshot;
 
-/// How far beyond the newest revision the watch begins.
+/// The number of revisions after the latest revision at which the watch starts.
 const AHEAD: i64 = 20;
-/// Writes after the snapshot; more than that.
+/// The number of writes after the snapshot. It must exceed `AHEAD`.
 const WRITES_AFTER: i64 = 40;
 
-/// A client that knows of later revisions watches from there on a member that is cut off. Once the
-/// snapshot has come, it must not receive anything older.
+/// Opens a watch at a future revision on a partitioned member. After the member installs a
+/// snapshot, the watch must not receive events before its start revision.
 pub(super) async fn watch_over_snapshot(bench: &mut ScenarioBench) -> Result<Vec<WatchRecord>> {
     let leader = bench.cluster.leader().await?;
     let follower = (leader + 1) % bench.cluster.size();

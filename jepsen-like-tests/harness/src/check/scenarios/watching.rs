@@ -7,19 +7,19 @@ use super::bench::{ScenarioBench, all_keys, read_to};
 use crate::check::traffic::compact;
 use crate::check::watch_stream::WatchStream;
 
-/// Keys that are written before a watch catches up.
+/// The number of keys written before opening a watch that must catch up.
 const PAST_WRITES: usize = 50;
-/// How often progress is asked for.
+/// The number of times that the progress request is tried.
 const PROGRESS_TRIES: usize = 5;
-/// Bytes of a stream that may wait for a reader who does not read.
+/// The flow-control window of a stream whose client does not read, in bytes.
 const NARROW_BYTES: u32 = 65_535;
-/// Writes, and bytes of each, that fill such a stream and etcd's queue behind it.
+/// The number and size of the writes needed to fill an unread stream and etcd's queue behind it.
 const FILLING: (usize, usize) = (300, 4_096);
-/// Watches that are opened on the stream then.
+/// The number of watches opened on the stream after it is full.
 const STARVED: usize = 5;
 
-/// The newest revision is a delete, and history is compacted exactly there. A watch from that
-/// revision must receive the delete.
+/// Compacts exactly at the latest revision, which is a delete. A watch from that revision must
+/// receive the delete.
 pub(super) async fn watch_from_delete(bench: &mut ScenarioBench) -> Result<Vec<WatchRecord>> {
     bench.put("a", "1").await?;
     let deleted = bench.delete("a").await?;
@@ -29,8 +29,8 @@ pub(super) async fn watch_from_delete(bench: &mut ScenarioBench) -> Result<Vec<W
     Ok(read_to(stream, last).await)
 }
 
-/// Progress is asked for right after a watch on the past was opened. The answer must not say that
-/// events were delivered that are still to come.
+/// Requests progress right after opening a watch at a past revision. The response must not report a
+/// revision whose events have not been delivered yet.
 pub(super) async fn early_progress(bench: &mut ScenarioBench) -> Result<Vec<WatchRecord>> {
     let first = bench.put("k0", "v0").await?;
     let mut last = first;
@@ -45,8 +45,8 @@ pub(super) async fn early_progress(bench: &mut ScenarioBench) -> Result<Vec<Watc
     Ok(records)
 }
 
-/// A client does not read its stream until all buffers are full. Watches that it opens there from a
-/// past revision must receive every event, or a notice that the history was compacted meanwhile.
+/// Leaves a stream unread until all buffers are full, then opens watches on it at a past revision.
+/// They must receive every event, or a notice that the history has been compacted.
 pub(super) async fn starved_watch(bench: &mut ScenarioBench) -> Result<Vec<WatchRecord>> {
     let first = bench.put("k", "first").await?;
     let site = bench.cluster.sites()[0].clone();
@@ -63,8 +63,8 @@ pub(super) async fn starved_watch(bench: &mut ScenarioBench) -> Result<Vec<Watch
     }
     let compacted = bench.put("k", "compacted").await?;
     compact(&site, compacted, false).await?;
-    // A server looks after all watches on the past in turns. Once these have caught up that were
-    // opened later, one after the other, it has looked after the starved ones too.
+    // A server processes its unsynced watches in rounds. Once two watches opened later, one after
+    // the other, have caught up, the server has also processed the starved watches.
     for _ in 0..2 {
         read_to(bench.watch(0, compacted, false).await?, compacted).await;
     }

@@ -1,6 +1,6 @@
-//! Two answers held against each other, without what need not be equal.
+//! Compares two HTTP responses, ignoring the parts that may legitimately differ.
 //!
-//! Must not know: how they were obtained.
+//! Must not know: how the responses were obtained.
 
 use anyhow::{Context, Result};
 use serde_json::Value;
@@ -10,10 +10,11 @@ use crate::http_client::{GatewayAnswer, ask};
 const OWN_VERSION: &str = "`engram` in the response to `/version`";
 const MISDIRECTED: &str = "the text of 421 Misdirected Request";
 
-/// The rows of [`LEFT_OUT`] that hide a difference in every run. The suite fails if one does not.
+/// The entries of [`LEFT_OUT`] that must hide a difference in every run. The suite fails if one of
+/// them does not.
 pub(super) const ALWAYS_DIFFERENT: [&str; 2] = [OWN_VERSION, MISDIRECTED];
 
-/// What is left out of the comparison over HTTP, and why.
+/// The parts that the HTTP comparison ignores, each with the reason.
 pub const LEFT_OUT: &[(&str, &str)] = &[
     (OWN_VERSION, "Engram adds its own version to etcd's fields."),
     (MISDIRECTED, "The text names the program and the flag."),
@@ -35,7 +36,7 @@ pub const LEFT_OUT: &[(&str, &str)] = &[
     ),
 ];
 
-/// Headers that clients see.
+/// The response headers that matter to clients and are therefore compared.
 const HEADERS: &[&str] = &[
     "content-type",
     "grpc-metadata-content-type",
@@ -48,13 +49,13 @@ const HEADERS: &[&str] = &[
     "access-control-allow-headers",
 ];
 
-/// Both answers when they differ.
+/// Returns a description of both responses if they differ.
 pub(super) fn compared(path: &str, theirs: &GatewayAnswer, ours: &GatewayAnswer) -> Option<String> {
     let (etcd, engram) = (shown(path, theirs), shown(path, ours));
     (etcd != engram).then(|| format!("    etcd:   {etcd}\n    engram: {engram}"))
 }
 
-/// Returns the row of [`ALWAYS_DIFFERENT`] that hides a difference between two responses.
+/// Returns the entry of [`ALWAYS_DIFFERENT`] that hides a difference between two responses.
 pub(super) fn hidden_by(
     path: &str,
     theirs: &GatewayAnswer,
@@ -67,7 +68,7 @@ pub(super) fn hidden_by(
     }
 }
 
-/// An answer as text that is equal exactly when the answers are.
+/// Formats a response as normalized text, which is equal exactly when two responses are equivalent.
 fn shown(path: &str, answer: &GatewayAnswer) -> String {
     let text = head(answer);
     let body = match answer.code {
@@ -78,7 +79,7 @@ fn shown(path: &str, answer: &GatewayAnswer) -> String {
     format!("{text}\n            {body}")
 }
 
-/// The code and the headers that clients see.
+/// Formats the status code and the compared headers of a response.
 pub(crate) fn head(answer: &GatewayAnswer) -> String {
     let mut text = answer.code.to_string();
     for name in HEADERS {
@@ -95,7 +96,7 @@ fn sorted(body: &str) -> String {
     lines.join("\n")
 }
 
-/// A line, without what differs when it is JSON.
+/// Masks the server-specific values in a JSON line. Other lines are returned unchanged.
 pub(super) fn masked(path: &str, line: &str) -> String {
     let Ok(mut value) = serde_json::from_str::<Value>(line) else { return line.to_owned() };
     mask(&mut value, path);
@@ -124,19 +125,20 @@ fn mask(value: &mut Value, path: &str) {
             }
             fields.values_mut().for_each(|field| mask(field, path));
         }
-        // Compat: protojson puts one of two kinds of spaces behind its name, by the build.
+        // Compat: depending on the build, protojson puts either a normal or a non-breaking space
+        // after its error prefix.
         Value::String(text) => *text = text.replace('\u{a0}', " "),
         _ => {}
     }
 }
 
-/// What counts real seconds: only whether there are any.
+/// Reduces a remaining TTL to its sign, because the exact number of seconds depends on timing.
 fn sign(ttl: &Value) -> Value {
     let seconds = ttl.as_str().and_then(|text| text.parse::<i64>().ok()).unwrap_or(0);
     Value::from(seconds.signum())
 }
 
-/// The revision of a store.
+/// Fetches the current revision of the server at `url`.
 pub(super) async fn revision(url: &str) -> Result<i64> {
     let answer = ask(url, "POST", "/v3/kv/range", "", b"{\"key\":\"cmV2\"}").await?;
     let value: Value = serde_json::from_str(&answer.body)?;

@@ -1,7 +1,7 @@
-//! What a gRPC server says about frames and metadata before any service is asked: compression,
-//! sizes, `hasleader`, unknown methods.
+//! Compares how the gRPC servers handle frames and metadata before a service is called:
+//! compression, message sizes, `hasleader` and unknown methods.
 //!
-//! Must not know: what is behind the services.
+//! Must not know: how the services are implemented.
 
 use anyhow::{Context, Result};
 use bytes::Bytes;
@@ -12,20 +12,20 @@ use hyper_util::rt::{TokioExecutor, TokioIo};
 use super::{GatewayOutcome, UrlPair};
 use crate::http_client::address;
 
-/// A range of the key `foo`, and the same compressed with gzip.
+/// An encoded range request for the key `foo`. The next constant is its gzip-compressed form.
 const RANGE: &[u8] = b"\x0a\x03foo";
 const RANGE_GZIP: &[u8] = &[
     0x1f, 0x8b, 0x08, 0x00, 0x00, 0x00, 0x00, 0x00, 0x02, 0x03, 0xe3, 0x62, 0x4e, 0xcb, 0xcf, 0x07,
     0x00, 0x61, 0xfc, 0x15, 0xed, 0x05, 0x00, 0x00, 0x00,
 ];
 
-/// A call's name, path, more headers, the flag of its frame, and the message.
+/// A test case: its name, the path, extra headers, the frame's compression flag, and the message.
 type FrameCase =
     (&'static str, &'static str, &'static [(&'static str, &'static str)], u8, &'static [u8]);
 
 const PATH: &str = "/etcdserverpb.KV/Range";
 
-/// An empty text in field 1.
+/// A protobuf message with an empty string in field 1.
 const NOTHING: &[u8] = b"\x0a\0";
 
 const ROWS: &[FrameCase] = &[
@@ -45,7 +45,7 @@ const ROWS: &[FrameCase] = &[
     ("an unknown service", "/no.Service/Nothing", &[], 0, RANGE),
 ];
 
-/// Compares all rows, and a message above the limit.
+/// Compares the servers' responses for all cases, and for a message above the size limit.
 pub(super) async fn run(pair: UrlPair<'_>, outcome: &mut GatewayOutcome) -> Result<()> {
     let too_large = vec![b'a'; 3 << 20];
     let large: FrameCase = ("a message above the limit", PATH, &[], 0, &[]);
@@ -61,7 +61,7 @@ pub(super) async fn run(pair: UrlPair<'_>, outcome: &mut GatewayOutcome) -> Resu
     Ok(())
 }
 
-/// Status, message and encoding of one call.
+/// Makes one gRPC call and returns its status, message and encoding as text.
 async fn call(url: &str, row: &FrameCase, message: &[u8]) -> Result<String> {
     let stream = tokio::net::TcpStream::connect(address(url)).await?;
     let http2 = hyper::client::conn::http2::handshake(TokioExecutor::new(), TokioIo::new(stream));
@@ -90,7 +90,8 @@ async fn call(url: &str, row: &FrameCase, message: &[u8]) -> Result<String> {
         lookup("grpc-message").unwrap_or_default(),
         lookup("grpc-encoding").filter(|encoding| encoding != "identity"),
     );
-    // Other answers contain ids that differ between the servers.
+    // Compare bodies only for health checks, because other responses contain IDs that differ
+    // between the servers.
     if row.1.starts_with("/grpc.health") {
         text.push_str(&format!(" {:?}", body.to_bytes()));
     }
@@ -98,7 +99,7 @@ async fn call(url: &str, row: &FrameCase, message: &[u8]) -> Result<String> {
     Ok(text)
 }
 
-/// A header's value with its percent signs taken out: how much is escaped is open.
+/// Percent-decodes a header value, because servers may differ in which characters they escape.
 pub(crate) fn decoded(value: &[u8]) -> String {
     let mut bytes = Vec::new();
     let mut rest = value;

@@ -1,7 +1,7 @@
-//! What the page of compatibility lists, held against the real etcd: that each path of the gateway
-//! is there on both, and that none of the real etcd's series is left out.
+//! Checks the compatibility page against etcd: every listed gateway path exists on both servers,
+//! and every metric that etcd exports is listed.
 //!
-//! Must not know: which paths and series there are; the page says so.
+//! Must not know: which paths and metrics exist; the page lists them.
 
 use anyhow::{Result, ensure};
 
@@ -10,13 +10,15 @@ use crate::http_client;
 
 const PAGE: &str = include_str!("../../../../../docs/compatibility/etcd.md");
 
-/// Compat: etcd never answers a watch whose first line it cannot read; the suite's streams ask it.
+/// The path that is not sent an invalid body. Compat: etcd never responds to a watch whose first
+/// line it cannot parse. The stream tests cover this path.
 const SILENT: &str = "/v3/watch";
 
-/// Asks both.
+/// Requests every listed path from both servers, and checks etcd's metrics against the page.
 pub(super) async fn run(pair: UrlPair<'_>, outcome: &mut GatewayOutcome) -> Result<()> {
     for path in paths() {
-        // Nothing that a service could act on: who has the path reads it, and refuses it.
+        // Send an invalid body, so that a server that has the path rejects the request without
+        // acting on it.
         if path != SILENT {
             let name = format!("POST {path} x");
             outcome.add(ask_both(pair, "POST", path, "", b"x", &name).await?.0);
@@ -37,7 +39,7 @@ pub(super) async fn run(pair: UrlPair<'_>, outcome: &mut GatewayOutcome) -> Resu
     Ok(())
 }
 
-/// The rows of the page that begin with a word in backticks: that word.
+/// Returns the backticked names in the first column of the page's tables.
 fn words() -> impl Iterator<Item = &'static str> {
     let rows = PAGE.lines().filter_map(|line| line.strip_prefix("| `"));
     rows.flat_map(|row| row.split(" | ").next().unwrap_or_default().split("`, `"))
@@ -48,7 +50,7 @@ fn paths() -> impl Iterator<Item = &'static str> {
     words().filter(|word| word.starts_with("/v3/") && word.is_ascii())
 }
 
-/// Whether a row names a series, or the group that it belongs to.
+/// Returns whether the page lists a metric, either by name or by a wildcard group.
 fn is_listed(series: &str) -> bool {
     words().any(|word| match word.strip_suffix('*') {
         Some(group) => series.starts_with(group),

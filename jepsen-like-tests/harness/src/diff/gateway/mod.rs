@@ -1,9 +1,8 @@
-//! The JSON gateway and the HTTP pages beside the real etcd's: written rows, a random conversation
-//! in all spellings, broken bodies, streams and WebSockets.
+//! Compares Engram's JSON gateway and HTTP pages with etcd's, using handwritten cases, a random
+//! request sequence in all JSON spellings, corrupted bodies, streams and WebSockets.
 //!
-//! Invariants: both servers get the same bytes in the same order; codes, the headers that clients
-//! see, and bodies must be equal, except for [`LEFT_OUT`].
-//! Must not know: what the right answer is.
+//! Invariants: both servers get the same bytes in the same order; status codes, client-visible
+//! headers and bodies must be equal, except for [`LEFT_OUT`]. Must not know: the correct response.
 
 pub(crate) mod compare;
 pub(crate) mod frames;
@@ -23,12 +22,12 @@ use compare::{ALWAYS_DIFFERENT, compared, hidden_by, revision};
 pub use rows::GUARDED;
 use spell::Speller;
 
-/// How the comparison went.
+/// The result of the gateway comparison.
 #[derive(Debug, Default)]
 pub struct GatewayOutcome {
-    /// Requests whose answers were equal.
+    /// The number of requests with equal responses.
     pub passed: u64,
-    /// What differed.
+    /// The descriptions of the differences found.
     pub findings: Vec<String>,
 }
 
@@ -44,9 +43,10 @@ impl GatewayOutcome {
 /// The URLs of etcd and of Engram.
 pub type UrlPair<'a> = [&'a str; 2];
 
-/// Compares two fresh members, and two with [`GUARDED`] flags.
+/// Compares a pair of fresh members with default flags, and a pair started with the [`GUARDED`]
+/// flags.
 ///
-/// *Errors*: only what keeps the run from working; a difference is a finding.
+/// *Errors*: only failures that prevent the run; a difference is reported as a finding.
 pub async fn run(
     plain: UrlPair<'_>,
     guarded: UrlPair<'_>,
@@ -73,7 +73,8 @@ pub async fn run(
     Ok(outcome)
 }
 
-/// A seeded conversation over JSON; every fourth body is broken as well.
+/// Sends a seeded random sequence of JSON requests to both servers. Every fourth request is also
+/// sent with a corrupted body.
 async fn converse(
     pair: UrlPair<'_>,
     seed: u64,
@@ -105,20 +106,22 @@ async fn converse(
     Ok(())
 }
 
-/// Equal pairs of another sort come in any order.
+/// Makes a range request sort by key, because with other sort targets ties may come in any order.
 fn by_keys_alone(step: &mut DiffStep) {
     if let DiffStep::Range(range) = step {
         range.sort_target = 0;
     }
 }
 
-/// What is left of these might mean something that the two servers need not agree on: a lease
-/// without an id gets any, and see the conversation's own masks.
+/// Returns whether a step's body may be corrupted. The excluded requests could turn into requests
+/// on which the servers need not agree: for example, a lease without an ID gets a random one. See
+/// also the masks of the `diff` suite.
 fn may_break(step: &DiffStep) -> bool {
     !matches!(step, DiffStep::Compact(_) | DiffStep::Grant(_) | DiffStep::HashKv(_))
 }
 
-/// Returns what differs, if anything, and the responses of etcd and Engram.
+/// Sends a request to both servers. Returns their difference, if any, and the responses of etcd and
+/// Engram.
 async fn ask_both(
     [etcd, engram]: UrlPair<'_>,
     method: &str,

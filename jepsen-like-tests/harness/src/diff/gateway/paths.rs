@@ -1,9 +1,9 @@
-//! The paths of etcd's JSON gateway by their RPCs.
+//! The paths of etcd's JSON gateway for each RPC.
 //!
-//! Written down here again, so that a path that the server forgets is missed.
-//! Must not know: what is behind them.
+//! The list deliberately duplicates the server's, so that a path missing from the server is
+//! detected. Must not know: how the paths are served.
 
-/// RPC and paths; RangeStream has none.
+/// Each RPC with its gateway paths. RangeStream has no path.
 #[rustfmt::skip]
 const PATHS: &[(&str, &[&str])] = &[
     ("etcdserverpb.KV/Range", &["/v3/kv/range"]),
@@ -56,7 +56,7 @@ const PATHS: &[(&str, &[&str])] = &[
     ("v3electionpb.Election/Resign", &["/v3/election/resign"]),
 ];
 
-/// The paths of an RPC, each as good as the others.
+/// Returns the gateway paths of an RPC, which are all equivalent.
 pub(crate) fn of(rpc: &str) -> &'static [&'static str] {
     PATHS.iter().find(|(known, _)| *known == rpc).map_or(&[], |(_, paths)| paths)
 }

@@ -1,11 +1,12 @@
-//! Requests that are written down: pages, methods, bad JSON, edges of spellings.
+//! Handwritten gateway requests: HTTP pages, methods, invalid JSON, and edge cases of JSON
+//! encodings.
 //!
-//! Must not know: what the right answer is.
+//! Must not know: the correct response.
 
-/// Method, path, more headers, body.
+/// A test request: its method, path, extra headers and body.
 pub(super) type GatewayCase = (&'static str, &'static str, &'static str, &'static str);
 
-/// What fresh members are asked.
+/// The requests that are sent to fresh members with default flags.
 #[rustfmt::skip]
 pub(super) const ROWS: &[GatewayCase] = &[
     ("GET", "/health", "", ""),
@@ -133,7 +134,8 @@ pub(super) const ROWS: &[GatewayCase] = &[
     ("POST", "/v3/kv/range", "Host: nothing\r\n", "{\"key\":\"YQ==\"}"),
 ];
 
-/// The flags of a second pair of members.
+/// The flags of the second pair of members, which disable the gateway, restrict hosts and origins,
+/// and enable pprof.
 pub const GUARDED: &[&str] = &[
     "--enable-grpc-gateway=false",
     "--host-whitelist=127.0.0.1,good",
@@ -141,7 +143,7 @@ pub const GUARDED: &[&str] = &[
     "--enable-pprof",
 ];
 
-/// What members with those flags are asked.
+/// The requests that are sent to the members with restricted hosts and origins.
 #[rustfmt::skip]
 pub(super) const GUARDED_ROWS: &[GatewayCase] = &[
     ("POST", "/v3/kv/range", "", "{\"key\":\"YQ==\"}"),

@@ -1,7 +1,7 @@
-//! A call as a JSON request, in one of its many spellings.
+//! Encodes a gRPC call as a JSON request, randomly choosing among the equivalent encodings.
 //!
-//! Invariant: the same seed gives the same text; every spelling means the same request.
-//! Must not know: how it is sent.
+//! Invariant: the same seed gives the same text; every encoding means the same request. Must not
+//! know: how the request is sent.
 
 use anyhow::Result;
 use prost_reflect::{DynamicMessage, FieldDescriptor, Kind, ReflectMessage as _, Value as Field};
@@ -10,7 +10,7 @@ use rand_chacha::ChaCha8Rng;
 
 use super::paths;
 
-/// Writes requests.
+/// Generates JSON request bodies with randomly chosen encodings.
 #[derive(Debug)]
 pub(crate) struct Speller {
     random: ChaCha8Rng,
@@ -21,9 +21,10 @@ impl Speller {
         Speller { random: ChaCha8Rng::seed_from_u64(seed) }
     }
 
-    /// Path and body; `None` for an RPC that the gateway has no path for.
+    /// Returns the path and JSON body for a request, or `None` if the gateway has no path for the
+    /// RPC.
     ///
-    /// *Errors*: none of a message of the RPC's request.
+    /// *Errors*: never fails for a valid request message of the RPC.
     pub(crate) fn request(
         &mut self,
         rpc: &str,
@@ -39,8 +40,7 @@ impl Speller {
         Ok(Some((path, body)))
     }
 
-    /// The body of a request that is broken somewhere: a byte changed, lost, doubled or the end
-    /// cut off.
+    /// Corrupts a request body by changing, removing or duplicating a byte, or by truncating it.
     pub(crate) fn broken(&mut self, body: &str) -> Vec<u8> {
         let mut bytes = body.as_bytes().to_vec();
         for _ in 0..self.random.random_range(1..3) {
@@ -67,16 +67,17 @@ impl Speller {
         self.random.random_range(0..count) == 0
     }
 
-    /// A field by its own name or the one of JSON.
+    /// Formats a field under either its protobuf name or its JSON name.
     fn field(&mut self, field: &FieldDescriptor, value: String) -> String {
-        // Compat: where JSON's name is not the field's in camel case, it is etcd's own.
+        // Compat: if the JSON name is not the camel-case field name, etcd defined it explicitly, so
+        // only that name is used.
         let both = camel(field.name()) == field.json_name();
         let name = if both && self.one_in(2) { field.name() } else { field.json_name() };
         let space = ["", " ", "\n\t"][self.random.random_range(0..3)];
         format!("\"{name}\":{space}{value}")
     }
 
-    /// A whole message; what it does not set is written now and then all the same.
+    /// Formats a whole message. Unset fields are occasionally written with their default values.
     fn message(&mut self, message: &DynamicMessage) -> String {
         let mut fields = Vec::new();
         for field in message.descriptor().fields() {
@@ -111,7 +112,7 @@ impl Speller {
             Field::String(text) => serde_json::Value::from(text.as_str()).to_string(),
             Field::I32(number) => number.to_string(),
             Field::U32(number) => number.to_string(),
-            // No request has another kind.
+            // No request has a field of any other type.
             other => format!("{other:?}"),
         }
     }
@@ -119,9 +120,9 @@ impl Speller {
     fn number(&mut self, value: i128) -> String {
         match self.random.random_range(0..5) {
             0 if value.abs() < 1_000_000 => format!("{value}.0"),
-            // No number begins with two zeros.
+            // Skip zero, because `00e-1` is not a valid JSON number.
             1 if value != 0 && value.abs() < 1_000_000 => format!("{value}0e-1"),
-            // Beyond 2^53 a number would be read exactly too.
+            // An unquoted number is parsed exactly even above 2^53.
             2 => value.to_string(),
             _ => format!("\"{value}\""),
         }

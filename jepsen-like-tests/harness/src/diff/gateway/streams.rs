@@ -1,6 +1,7 @@
-//! Watches as lines and over a WebSocket: the same history must come out of both servers.
+//! Compares watches over line-delimited HTTP and over WebSockets. Both servers must deliver the
+//! same events.
 //!
-//! Must not know: what the history is.
+//! Must not know: the expected events.
 
 use anyhow::{Context, Result, bail};
 use serde_json::Value;
@@ -11,7 +12,7 @@ use super::compare::{masked, revision};
 use super::{GatewayOutcome, UrlPair};
 use crate::http_client::{OpenResponse, address, ask};
 
-/// A watch of everything from a revision.
+/// Returns the JSON request that watches all keys from revision `from`.
 fn create(from: i64) -> String {
     format!(
         "{{\"create_request\":{{\"key\":\"AA==\",\"range_end\":\"AA==\",\"prev_kv\":true,\
@@ -19,7 +20,7 @@ fn create(from: i64) -> String {
     )
 }
 
-/// Compares both kinds of streams.
+/// Compares the HTTP and WebSocket streams of both servers.
 pub(super) async fn run(pair: UrlPair<'_>, outcome: &mut GatewayOutcome) -> Result<()> {
     let from = revision(pair[0]).await? + 1;
     for url in pair {
@@ -52,7 +53,8 @@ fn difference(
         .then(|| format!("{what}\n    etcd:   {reference:#?}\n    engram: {actual:#?}"))
 }
 
-/// The answers to three events, one text for each event: how many come in one answer is open.
+/// Collects the creation response and three events of a watch, with one string per event, because
+/// servers may batch events differently.
 struct Events(Vec<String>);
 
 impl Events {
@@ -70,7 +72,8 @@ impl Events {
     }
 }
 
-/// The first answer's revision depends on when it was given.
+/// Removes the header from a watch response, because its revision depends on when the response was
+/// sent.
 fn without_revision(line: &str) -> String {
     let mut value: Value = serde_json::from_str(&masked("/v3/watch", line)).unwrap_or_default();
     if let Some(result) = value["result"].as_object_mut() {
@@ -88,24 +91,26 @@ async fn lines(url: &str, from: i64) -> Result<Vec<String>> {
     Ok(events.0)
 }
 
-/// One connection.
+/// A WebSocket client connection.
 pub(crate) type Socket =
     tokio_tungstenite::WebSocketStream<tokio_tungstenite::MaybeTlsStream<tokio::net::TcpStream>>;
 
-/// A WebSocket to a path of a member; the token goes as etcd's proxy takes it.
+/// Opens a WebSocket to a path of a member. The token is passed as a subprotocol, as etcd's
+/// WebSocket proxy expects.
 pub(crate) async fn socket(url: &str, path: &str, token: Option<&str>) -> Result<Socket> {
     let mut request = format!("ws://{}{path}", address(url)).into_client_request()?;
     if let Some(token) = token {
         let value = format!("Bearer, {token}").parse()?;
         request.headers_mut().insert("sec-websocket-protocol", value);
     }
-    // Small messages go at once: each would wait until the one before is acknowledged.
+    // Disable Nagle's algorithm, or each small message would wait until the previous one is
+    // acknowledged.
     let connected = tokio_tungstenite::connect_async_with_config(request, None, true).await;
     let (socket, _) = connected.context("no WebSocket")?;
     Ok(socket)
 }
 
-/// The next text.
+/// Receives the next text message, skipping pings and pongs.
 pub(crate) async fn next(socket: &mut Socket) -> Result<String> {
     use tokio_stream::StreamExt as _;
     loop {
@@ -117,7 +122,7 @@ pub(crate) async fn next(socket: &mut Socket) -> Result<String> {
     }
 }
 
-/// Sends one text.
+/// Sends one text message.
 pub(crate) async fn send(socket: &mut Socket, text: String) -> Result<()> {
     use futures::SinkExt as _;
     Ok(socket.send(Message::text(text)).await?)

@@ -1,6 +1,7 @@
-//! The activities at which a power cut is aimed, and the requests that cause them.
+//! The member activities that a power cut is timed to interrupt, and the requests that trigger
+//! them.
 //!
-//! Invariant checked: a compaction or membership change that was acknowledged survives the cut.
+//! Invariant checked: an acknowledged compaction or membership change survives the power cut.
 //!
 //! Must not know: which members lose power.
 
@@ -30,22 +31,25 @@ use crate::rounds::client::random_text;
 
 /// The size of the values that fill the log and the state.
 const VALUE_BYTES: usize = 256 << 10;
-/// With this many large values in the state, copying it takes long enough to be hit.
+/// The number of large values written in advance, so that copying the state takes long enough for a
+/// power cut to interrupt it.
 const BALLAST_VALUES: usize = 32;
 /// A compaction removes the revisions of this many transactions, each with [`TXN_PUTS`] puts.
 const OLD_TXNS: usize = 100;
 const TXN_PUTS: usize = 128;
-/// etcd cuts its log by the number of entries. This many are more than it keeps in the drill.
+/// The number of puts that makes etcd purge its log. etcd purges by entry count, and this is more
+/// than it keeps in the drill.
 const ETCD_FILL_PUTS: usize = 150;
-/// Engram flushes and cuts its log after about a tenth of this many large values.
+/// The maximum number of large puts used to make Engram flush and purge its log. About a tenth of
+/// them normally suffices.
 const ENGRAM_FILL_PUTS_MAX: usize = 1000;
 
 /// Work of a member that a power cut can interrupt.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, clap::ValueEnum)]
 pub enum Activity {
-    /// Clients write.
+    /// Clients are writing.
     Writes,
-    /// The state is written to its files, and the log is cut.
+    /// The state is flushed to its files, and the log is purged.
     Flush,
     /// Old revisions are removed.
     Compaction,
@@ -63,15 +67,15 @@ pub enum Activity {
     Restart,
 }
 
-/// The inputs of an activity. They are made before the load starts.
+/// The inputs of an activity, which are prepared before the load starts.
 pub(super) struct Preparation {
     /// A large value that does not compress.
     value: Bytes,
     /// The revision to compact at, which is below all that the drill's watchers need.
     revision: i64,
-    /// The request for a member that is never started.
+    /// The request that adds an extra member, which is never started.
     extra_member: pb::MemberAddRequest,
-    /// The id of that member, if it has been added and the activity is its removal.
+    /// The ID of the extra member, if it has been added and the activity is its removal.
     extra_id: Option<u64>,
 }
 
@@ -81,7 +85,8 @@ pub(super) struct RunningActivity {
     preparation: Preparation,
     /// The connection to the member that is observed.
     channel: Channel,
-    /// Causes the activity, and returns when it has ended. `None` once it has succeeded.
+    /// The task that triggers the activity and finishes when the activity ends. `None` once it has
+    /// succeeded.
     job: Option<JoinHandle<Result<()>>>,
 }
 
@@ -99,7 +104,8 @@ impl Activity {
         }
     }
 
-    /// Returns the range from which the first delay of a cut is drawn.
+    /// Returns the activity's typical duration, which is the upper bound for the random initial
+    /// delay of a power cut.
     pub(super) fn typical_duration(self) -> Duration {
         Duration::from_millis(match self {
             Self::Writes => 500,
@@ -156,7 +162,7 @@ impl Activity {
         let (kind, urls) = (cluster.kind(), cluster.urls());
         let url = urls[observed].clone();
         let channel = cluster.channel(observed).await?;
-        // The connection is complete before the job starts, so that its request leaves at once.
+        // Establish the connection before the job starts, so that its request is sent immediately.
         MaintenanceClient::new(channel.clone()).status(pb::StatusRequest {}).await?;
         let job = match self {
             Self::Writes => pause(2 * self.typical_duration()).map(Ok).boxed(),
@@ -216,7 +222,7 @@ impl RunningActivity {
         Ok(self.job.is_none())
     }
 
-    /// Returns whether the member `observed` is seen to work on the activity.
+    /// Returns whether there is evidence that the member `observed` has started the activity.
     pub(super) async fn has_begun(&self, cluster: &DrillCluster, observed: usize) -> bool {
         match self.activity {
             Activity::Writes | Activity::MembershipChange => true,
@@ -225,8 +231,8 @@ impl RunningActivity {
         }
     }
 
-    /// Decides, once the members serve again, whether the cut fell into the activity, and returns
-    /// the evidence. `files` and `writes` are the evidence from the moment of the cut.
+    /// Determines, once the members serve again, whether the power cut interrupted the activity,
+    /// and returns the evidence. `files` and `writes` are the evidence from the moment of the cut.
     pub(super) async fn conclude(
         mut self,
         cluster: &DrillCluster,
@@ -323,7 +329,8 @@ async fn write_old_revisions(kv: &mut KvClient<Channel>) -> Result<i64> {
     Ok(revision)
 }
 
-/// Writes until the member at `url` has flushed its state and cut the present entries off its log.
+/// Writes until the member at `url` has flushed its state and purged the current entries from its
+/// log.
 async fn fill_log(url: String, kind: ServerKind, value: Bytes) -> Result<()> {
     let mut kv = KvClient::new(process::dial(&url).await?);
     if kind == ServerKind::Etcd {

@@ -1,9 +1,9 @@
-//! Power cuts around Engram's commands that write files.
+//! Tests power cuts around the Engram commands that write files.
 //!
-//! Invariants checked: the files of a command that has succeeded survive a power cut, and a member
-//! that dies while it generates its certificate starts again.
+//! Invariants checked: the files of a successful command survive a power cut, and a member that
+//! dies while generating its certificate can start again.
 //!
-//! Must not know: what the files hold.
+//! Must not know: the contents of the files.
 
 use std::path::Path;
 
@@ -15,7 +15,7 @@ use crate::process::{self, Programs, ServerKind};
 
 /// RocksDB's diagnostic log, which it never syncs.
 const UNSYNCED_FILE: &str = "LOG";
-/// A file size limit that lets a member write its key, and kills it in its certificate.
+/// A file size limit that lets a member write its key but kills it while it writes its certificate.
 const FILE_SIZE_LIMIT: &str = "--fsize=400";
 
 /// Runs the cases in `folder`, and returns the name and the result of each.

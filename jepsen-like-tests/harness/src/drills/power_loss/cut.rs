@@ -17,10 +17,11 @@ use crate::pause::pause;
 use crate::rounds::RECOVERY_DEADLINE;
 use crate::rounds::client::RoundLoad;
 
-/// The time between two looks for the start of an activity.
+/// The interval between checks for the start of an activity.
 const LOOK_INTERVAL: Duration = Duration::from_millis(1);
 
-/// The members that lose power. In a snapshot, the leader sends and the follower receives.
+/// The members that lose power. During a snapshot transfer, the leader sends and the follower
+/// receives.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Victim {
     Leader,
@@ -28,7 +29,7 @@ pub(super) enum Victim {
     All,
 }
 
-/// When a cut happened, relative to the moment that it was aimed at.
+/// Whether a power cut happened before, during or after the targeted activity.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Aim {
     Early,
@@ -36,11 +37,11 @@ pub(super) enum Aim {
     Late,
 }
 
-/// The context of the error when a member exits or does not serve after a cut.
+/// The error context for a member that exits or does not serve after a power cut.
 #[derive(Debug)]
 pub(super) struct NotRecovered;
 
-/// The plan of one cut.
+/// The plan for one power cut.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct PowerCut {
     pub(super) activity: Activity,
@@ -76,7 +77,8 @@ impl PowerCut {
         let writes = load.acknowledged() - acknowledged_before;
         let mut members = cluster.members_mut();
         if matches!((self.activity, self.victim), (Activity::Join, Victim::All)) {
-            // As in etcd, a new member exits if it cannot ask another for the cluster's members.
+            // Restart the existing members first. As in etcd, a new member exits if it cannot fetch
+            // the member list from another member.
             let joining = members.remove(observed);
             faults::restore_power(&mut members)?;
             members[0].ready().await.context(NotRecovered)?;

@@ -1,4 +1,5 @@
-//! Tells from a member's files and from `/proc` whether it is in the middle of an activity.
+//! Determines from a member's files and from `/proc` whether the member is in the middle of an
+//! activity.
 //!
 //! This is the only part of the drill that knows the file names of Engram and etcd. It also works
 //! on a member that has just been stopped.
@@ -50,14 +51,16 @@ pub(super) fn in_files(activity: Activity, kind: ServerKind, member: &Member) ->
 fn open_for_writing(process: &Path, part: &str) -> Option<String> {
     entries(&process.join("fd")).find_map(|link| {
         let name = name_of(&link.read_link().ok()?);
-        // The link's own mode shows how the file was opened.
+        // The permissions of the `/proc` file descriptor link show whether the file was opened for
+        // writing.
         let is_writable = link.symlink_metadata().ok()?.permissions().mode() & 0o200 != 0;
         let bytes = link.metadata().ok().filter(|_| is_writable && name.contains(part))?.len();
         Some(format!("had written {bytes} bytes of {name}"))
     })
 }
 
-/// Finds a thread in a system call whose first argument is the file with this end of its path.
+/// Finds a thread in a system call whose first argument is the descriptor of a file whose path ends
+/// with `file`.
 fn in_system_call(process: &Path, file: &str) -> Option<String> {
     entries(&process.join("task")).find_map(|thread| {
         let call = std::fs::read_to_string(thread.join("syscall")).ok()?;
@@ -67,7 +70,8 @@ fn in_system_call(process: &Path, file: &str) -> Option<String> {
     })
 }
 
-/// Adds up the files whose paths below `data` start with `prefix`.
+/// Describes the total size of the files under `data` whose relative paths start with `prefix`, or
+/// returns `None` if it is zero.
 fn received(data: &Path, prefix: &str) -> Option<String> {
     let has_prefix = |path: &Path| {
         path.strip_prefix(data).is_ok_and(|path| path.to_string_lossy().starts_with(prefix))

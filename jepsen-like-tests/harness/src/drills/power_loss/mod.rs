@@ -1,7 +1,9 @@
-//! Power cuts on three members with real file systems, aimed at each activity that writes files.
+//! Power cuts on three members with real file systems, timed to interrupt each activity that writes
+//! files.
 //!
 //! Every cut is followed by the checks of a drill. A cut that misses its activity is repeated with
-//! another delay. Last, syncs are left out on purpose, and the same cuts must expose each of them.
+//! another delay. Finally, syncs are deliberately skipped, and the same cuts must detect each
+//! missing sync.
 //!
 //! Must not know: how a disk loses data.
 
@@ -26,12 +28,12 @@ use crate::rounds::{RECOVERY_DEADLINE, Summary};
 pub use activity::Activity;
 use cut::{Aim, NotRecovered, PowerCut, Victim};
 
-/// The cuts that may miss an activity before the case is reported as not run.
+/// The number of power cuts that may miss an activity before the case is reported as not run.
 const ATTEMPTS_MAX: u32 = 8;
 /// The pause of each client between two operations, which leaves the members some CPU time.
 const CLIENT_PAUSE: Duration = Duration::from_millis(5);
 
-/// The options of the suite.
+/// The options of the power-loss suite.
 #[derive(Debug, clap::Args)]
 pub struct PowerLossArguments {
     /// The seed of the delays and the load.
@@ -40,7 +42,7 @@ pub struct PowerLossArguments {
     /// How often each case is repeated.
     #[arg(long, default_value_t = 1)]
     rounds: u64,
-    /// Only these activities, separated by commas.
+    /// Run only these activities, separated by commas.
     #[arg(long, value_delimiter = ',')]
     only: Vec<Activity>,
     /// Test etcd instead of Engram.
@@ -66,7 +68,8 @@ impl PowerLossArguments {
     }
 }
 
-/// A sync that is left out on purpose, and the cut that must expose it.
+/// A sync that is deliberately skipped, and the activity after which a power cut must detect the
+/// loss.
 struct MissingSync {
     name: &'static str,
     kind: ServerKind,
@@ -141,7 +144,7 @@ pub async fn run(
     Ok(run.drills.summary)
 }
 
-/// Starts clusters whose members have disks of their own.
+/// Starts clusters in which each member has its own simulated disk.
 struct ClusterSource<'a> {
     programs: &'a Programs,
     folder: &'a Path,
@@ -172,7 +175,7 @@ impl ClusterSource<'_> {
     }
 }
 
-/// The state of the suite.
+/// The state of a run of the power-loss suite.
 struct PowerLossRun<'a> {
     clusters: ClusterSource<'a>,
     drills: DrillRun,
@@ -180,11 +183,12 @@ struct PowerLossRun<'a> {
 }
 
 impl PowerLossRun<'_> {
-    /// Cuts the power until a cut falls into the activity.
+    /// Repeats power cuts with adjusted delays until one interrupts the activity.
     async fn cut_during(&mut self, activity: Activity, victim: Victim) -> Result<()> {
         let mut delay = activity.typical_duration().mul_f64(self.random.random());
         if (activity, self.clusters.kind) == (Activity::Flush, ServerKind::Etcd) {
-            // etcd commits its database every 100 ms, and takes about a millisecond for it.
+            // Cut immediately, because etcd's database commit, which runs every 100 ms, takes only
+            // about a millisecond.
             delay = Duration::ZERO;
         }
         for _ in 0..ATTEMPTS_MAX {
@@ -198,10 +202,11 @@ impl PowerLossRun<'_> {
         Ok(())
     }
 
-    /// Runs one cut as a drill.
+    /// Runs one power cut as a drill and returns whether it hit the activity.
     async fn drill(&mut self, cut: PowerCut) -> Result<Aim> {
         if self.clusters.kind == ServerKind::Etcd && cut.activity.needs_follower() {
-            // After it has sent a snapshot, etcd keeps its whole log for 30 s, and sends no other.
+            // Use a fresh cluster, because after sending a snapshot etcd keeps its whole log for 30
+            // s and sends no other snapshot.
             self.drills.cluster = self.clusters.start(|_| Ok(())).await?;
         }
         let preparation = cut.activity.prepare(&self.drills.cluster, &mut self.random).await?;
@@ -215,7 +220,8 @@ impl PowerLossRun<'_> {
         Ok(aim)
     }
 
-    /// Plants a missing sync, cuts all power right after its activity, and returns a finding.
+    /// Injects a missing sync, cuts the power of all members right after the activity, and returns
+    /// a finding if the loss is detected.
     async fn expose(&mut self, missing: &MissingSync) -> Result<Option<String>> {
         let mut cluster = self.clusters.start(missing.plant).await?;
         let cut = PowerCut { activity: missing.activity, victim: Victim::All, delay: None };
@@ -230,7 +236,8 @@ impl PowerLossRun<'_> {
             Ok(cut.carry_out(cluster, preparation, load).await?.1)
         };
         match under_load(&mut cluster, load, &mut Summary::default(), action).await {
-            // The checks of the clients' operations come last, and name a lost write most directly.
+            // Report the last finding. The checks of client operations come last and identify a
+            // lost write most directly.
             Ok((mut findings, _)) => Ok(findings.pop()),
             Err(error) if error.is::<NotRecovered>() => {
                 let cause = error.root_cause().to_string();

@@ -1,4 +1,5 @@
-//! Compares what policies add to the audit logs, which both servers write to their output.
+//! Compares the annotations that admission policies add to the audit logs, which both servers write
+//! to their output.
 
 use std::path::Path;
 
@@ -18,7 +19,8 @@ pub fn policy_flag(folder: &Path) -> Result<String> {
     Ok(format!("--audit-policy-file={}", path.display()))
 }
 
-/// *Errors*: the annotations differ, or are missing after all scenarios ran.
+/// Compares the audit annotations of both sides. *Errors*: the annotations differ, or are missing
+/// after all scenarios ran.
 pub fn compare(theirs: &Side, ours: &Side, is_whole: bool) -> Result<()> {
     let (theirs, ours) = (annotations(theirs)?, annotations(ours)?);
     ensure!(!is_whole || !theirs.is_empty(), "no policy added anything to the audit log");
@@ -29,7 +31,7 @@ pub fn compare(theirs: &Side, ours: &Side, is_whole: bool) -> Result<()> {
     Ok(())
 }
 
-/// The annotations of policies, sorted. Those that are JSON are written again, without Go's
+/// Returns the sorted audit annotations of policies. JSON values are re-serialized to remove Go's
 /// escapes.
 fn annotations(side: &Side) -> Result<Vec<String>> {
     let log = std::fs::read_to_string(side.processes.last().context("no server")?.log())?;

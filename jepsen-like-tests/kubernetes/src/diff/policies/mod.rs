@@ -1,8 +1,8 @@
-//! Conversations about admission policies; `script.txt` explains its lines.
+//! Scenarios for admission policies. `script.txt` explains its own format.
 //!
-//! The real server needs a second to put a policy into force, and runs several in any order. So a
-//! scenario writes all its policies first, and each selects only the objects that have its name as
-//! a label.
+//! kube-apiserver needs a second to put a policy into effect, and runs several policies in any
+//! order. A scenario therefore writes all its policies first, and each policy selects only the
+//! objects that have its name as a label.
 
 pub mod audit;
 mod random;
@@ -23,7 +23,7 @@ const MAPS: &str = "/api/v1/namespaces/default/configmaps";
 const KINDS: [&str; 2] = ["mutating", "validating"];
 const PATIENCE: Duration = Duration::from_secs(60);
 
-/// The scripted scenarios, and one with so many random policies of each kind.
+/// Returns the scripted scenarios, plus one with `random_policies` random policies of each kind.
 pub fn all(seed: u64, random_policies: usize) -> Result<Vec<Scenario>> {
     let mut scenarios = Vec::new();
     let lines = include_str!("script.txt").lines();
@@ -69,7 +69,8 @@ fn act(to: &mut Scenario, line: &'static str) -> Result<()> {
     Ok(())
 }
 
-/// An apply configuration if the expression begins with `Object`, else a JSON patch.
+/// Returns a mutation: an apply configuration if the expression begins with `Object`, and otherwise
+/// a JSON patch.
 fn mutation(expression: &str) -> Value {
     let body = json!({"expression": expression});
     match expression.starts_with("Object") {
@@ -78,13 +79,13 @@ fn mutation(expression: &str) -> Value {
     }
 }
 
-/// A ConfigMap for the policies whose names stand between the plus signs.
+/// Returns a ConfigMap that the given policies select. Their names are separated by plus signs.
 fn config_map(policies: &str, data: &Value) -> Value {
     let labels: Value = policies.split('+').map(|name| (name, "x")).collect();
     json!({"metadata": {"name": "tried", "labels": labels}, "data": data})
 }
 
-/// Creates a policy and its binding, and fills in what their specs leave out.
+/// Creates a policy and its binding, with defaults for the fields that their specs omit.
 fn write_policy(to: &mut Scenario, kind: &str, name: &str, mut spec: Value, mut binding: Value) {
     let fill = |place: &mut Value, usual: Value| {
         if place.is_null() {
@@ -110,7 +111,8 @@ fn write_policy(to: &mut Scenario, kind: &str, name: &str, mut spec: Value, mut 
 }
 
 impl Conversation<'_> {
-    /// Writes one more policy of each kind and waits for both: then all before them are in force.
+    /// Writes one more policy of each kind and waits until both take effect, which implies that all
+    /// earlier policies have too.
     pub(super) async fn await_policies(&mut self, scenario: &str) -> Result<()> {
         let (name, mut writes) = (format!("probe{}", self.requests), Scenario::new(scenario));
         let specs = [
@@ -128,7 +130,8 @@ impl Conversation<'_> {
         self.await_answer(&name, 422).await
     }
 
-    /// Waits until both sides answer a ConfigMap for the policies of this name with a code.
+    /// Waits until both sides respond with `code` to a ConfigMap that the policies of this name
+    /// select.
     pub(super) async fn await_answer(&self, name: &str, code: u16) -> Result<()> {
         let map = Bytes::from(config_map(name, &json!({"a": "1"})).to_string());
         let (path, headers) = (format!("{MAPS}?dryRun=All"), [("Content-Type", JSON)]);

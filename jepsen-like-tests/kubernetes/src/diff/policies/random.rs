@@ -1,4 +1,5 @@
-//! Random policies, and random ConfigMaps for one policy of each kind at a time.
+//! Generates random admission policies, and random ConfigMaps that each match one mutating and one
+//! validating policy.
 
 use rand::{Rng, SeedableRng};
 use rand_chacha::ChaCha8Rng;
@@ -68,7 +69,8 @@ pub(super) fn scenario(seed: u64, policies: usize) -> Scenario {
             to.patch(format!("{MAPS}/stored?dryRun=All"), MERGE, &map);
         }
     }
-    // A server may write the audit event of a request after its answer.
+    // A server may write a request's audit event after the response, so end with a request that is
+    // not audited.
     to.delete(format!("{MAPS}/stored"));
     to
 }
@@ -80,7 +82,8 @@ impl PolicyDice {
         choices[self.0.random_range(0..choices.len())]
     }
 
-    /// One of the patterns, filled in. The first of each list ends the recursion.
+    /// Returns a random expression from one of the patterns. The first pattern of each list ends
+    /// the recursion.
     fn expression(&mut self, patterns: &[&'static str], depth: usize) -> String {
         let pattern = if depth > 3 { patterns[0] } else { self.one(patterns) };
         let parts = pattern.chars().map(|letter| match letter {
@@ -92,7 +95,7 @@ impl PolicyDice {
         parts.collect()
     }
 
-    /// The specs of a policy and of its binding.
+    /// Returns the random specs of a policy and its binding.
     fn policy(&mut self, kind: &str) -> (Value, Value) {
         let mut spec = json!({
             "failurePolicy": self.one(&["Fail", "Ignore"]),

@@ -1,27 +1,28 @@
-//! Finds the permissions of some rules that other rules do not grant.
+//! Finds the permissions in one set of rules that another set of rules does not grant.
 //!
-//! A rule stands for the product of its groups, resources, verbs and names, which a small request
-//! can make enormous. Invariant: the product is never built; the comparison's work and its result
-//! are both limited, and a comparison that reaches a limit is never reported as covered.
+//! A rule stands for the Cartesian product of its groups, resources, verbs and names, which even a
+//! small request can make enormous. Invariant: the product is never built. Both the work and the
+//! size of the result are limited, and a comparison that reaches a limit never reports the rules as
+//! covered.
 
 use std::collections::BTreeSet;
 
 use super::{ALL, PolicyRule, covers_path};
 
-/// *Units*: lookups of a short text. This is about a quarter of a second, and enough to compare
-/// two roles of 4,000 rules each.
+/// The maximum work for one comparison. *Units*: lookups of a short string. This takes about a
+/// quarter of a second and is enough to compare two roles of 4,000 rules each.
 const STEPS_MAX: usize = 20_000_000;
-/// The missing permissions end up in an error message.
+/// The maximum total size of the missing permissions, which end up in an error message.
 const RESULT_BYTES_MAX: usize = 256 << 10;
-/// What one missing permission takes besides its texts.
+/// The size charged for one missing permission in addition to its strings.
 const PERMISSION_BYTES: usize = 64;
 
 /// The permissions that are not granted.
 #[derive(Debug, Default)]
 pub(crate) struct Missing {
-    /// Rules of one verb, group, resource and name each.
+    /// The missing permissions, each as a rule with a single verb, group, resource and name.
     pub(crate) rules: Vec<PolicyRule>,
-    /// Whether the comparison stopped at a limit, so that more permissions may be missing.
+    /// Whether the comparison stopped at a limit, in which case more permissions may be missing.
     pub(crate) is_incomplete: bool,
 }
 
@@ -48,13 +49,13 @@ fn missing_within<'r>(
     Missing { rules: comparison.missing, is_incomplete: outcome.is_err() }
 }
 
-/// One value of one of a rule's lists.
+/// A single value from one of a rule's lists.
 #[derive(Clone, Copy)]
 enum Term<'r> {
     Group(&'r str),
     Resource(&'r str),
     Verb(&'r str),
-    /// `None` stands for all objects.
+    /// An object name. `None` stands for all objects.
     Name(Option<&'r str>),
     Path(&'r str),
 }
@@ -70,16 +71,16 @@ impl Term<'_> {
     }
 }
 
-/// A rule with its lists as sets.
+/// A rule that the user holds, with its lists converted to sets for fast lookup.
 struct OwnedRule<'r> {
     groups: BTreeSet<&'r str>,
     resources: BTreeSet<&'r str>,
-    /// Those granted as `*/subresource`.
+    /// The subresources that are granted as `*/subresource`.
     subresources: BTreeSet<&'r str>,
     verbs: BTreeSet<&'r str>,
     names: BTreeSet<&'r str>,
     paths: &'r [String],
-    /// The steps that a search of all paths takes.
+    /// The number of steps needed to search all of the rule's paths.
     path_steps: usize,
 }
 
@@ -120,7 +121,7 @@ fn steps_of(bytes: usize) -> usize {
 
 struct LimitReached;
 
-/// A comparison in progress, with the steps and bytes that it has left.
+/// A comparison in progress, with its remaining budget of steps and bytes.
 struct Comparison {
     steps: usize,
     bytes: usize,
@@ -149,7 +150,8 @@ impl Comparison {
         self.compare(owned, &[terms(&rule.paths, Term::Path), terms(&rule.verbs, Term::Verb)])
     }
 
-    /// Compares the product of some lists. Usually one rule covers all of it.
+    /// Compares the product of `lists` with the owned rules. The common case, in which a single
+    /// rule covers the whole product, is checked first.
     fn compare(
         &mut self,
         owned: &[&OwnedRule<'_>],
@@ -179,7 +181,8 @@ impl Comparison {
         Ok(true)
     }
 
-    /// Visits each choice from the remaining lists. `candidates` cover the terms chosen so far.
+    /// Visits every combination of terms from the remaining lists. `candidates` are the rules that
+    /// cover the terms chosen so far.
     fn walk<'t>(
         &mut self,
         candidates: &[&OwnedRule<'_>],
@@ -239,14 +242,14 @@ fn terms<'r>(list: &'r [String], term: impl Fn(&'r str) -> Term<'r>) -> Vec<Term
 mod tests {
     use super::*;
 
-    /// A rule of `count`⁴ permissions.
+    /// Builds a rule that stands for `count`⁴ permissions.
     fn product(count: usize) -> PolicyRule {
         let list: Vec<String> = (0..count).map(|number| format!("x{number}")).collect();
         let (groups, resources, verbs) = (list.clone(), list.clone(), list.clone());
         PolicyRule { groups, resources, verbs, names: list, paths: Vec::new() }
     }
 
-    /// Two rules that cover a product only together.
+    /// Builds two rules that cover `product(count)` only in combination.
     fn halves(count: usize) -> [PolicyRule; 2] {
         let mut halves = [product(count), product(count)];
         halves[1].names = halves[0].names.split_off(count / 2);

@@ -1,4 +1,4 @@
-//! The client of a KMS plugin: gRPC over a unix socket.
+//! The client for a KMS plugin, which uses gRPC over a Unix socket.
 //!
 //! *Source*: the service `v2.KeyManagementService` of k8s.io/kms.
 
@@ -16,19 +16,19 @@ use tonic::transport::{Channel, Endpoint};
 use super::error::RpcError;
 use crate::registry::Seams;
 
-/// What a plugin says of itself.
+/// A plugin's response to a `Status` request.
 #[derive(Message)]
 pub(super) struct PluginStatus {
     #[prost(string, tag = "1")]
     pub(super) version: String,
     #[prost(string, tag = "2")]
     pub(super) healthz: String,
-    /// The key that it encrypts with now.
+    /// The ID of the key that the plugin currently encrypts with.
     #[prost(string, tag = "3")]
     pub(super) key_id: String,
 }
 
-/// A secret as the plugin encrypted it, with what the plugin needs to decrypt it.
+/// A secret encrypted by the plugin, with the metadata that the plugin needs to decrypt it.
 #[derive(Clone, PartialEq, Eq, Hash, Message)]
 pub(super) struct WrappedSecret {
     #[prost(bytes = "vec", tag = "1")]
@@ -39,7 +39,7 @@ pub(super) struct WrappedSecret {
     pub(super) annotations: BTreeMap<String, Vec<u8>>,
 }
 
-/// A request to decrypt. One to encrypt has only the first two fields.
+/// A `Decrypt` or `Encrypt` request. An `Encrypt` request uses only the first two fields.
 #[derive(Message)]
 struct CipherRequest {
     #[prost(bytes = "vec", tag = "1")]
@@ -58,7 +58,7 @@ struct DecryptResponse {
     plaintext: Vec<u8>,
 }
 
-/// Connects when it is first used, and again after the plugin restarted.
+/// A KMS plugin client, which connects on first use and reconnects after the plugin restarts.
 #[derive(Debug)]
 pub(super) struct KmsClient {
     socket: String,
@@ -67,7 +67,7 @@ pub(super) struct KmsClient {
 }
 
 impl KmsClient {
-    /// A path that begins with `/@` names an abstract socket.
+    /// Creates a client for a socket path. A path that starts with `/@` names an abstract socket.
     pub(super) fn new(path: &str, timeout: Duration) -> Self {
         let socket = path.strip_prefix("/@").map_or(path.to_owned(), |name| format!("\0{name}"));
         Self { socket, timeout, channel: OnceLock::new() }

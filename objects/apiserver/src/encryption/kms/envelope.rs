@@ -1,13 +1,13 @@
-//! How a value is stored under KMS v2: sealed, with the encrypted secret that opens it.
+//! The stored format of KMS v2: an encrypted value with the encrypted secret that decrypts it.
 //!
 //! ```text
 //! k8s:enc:kms:v2:NAME: | Envelope, in protobuf
-//! its data:              32 random bytes | nonce, 12 bytes | AES-256-GCM of the value
-//! the key:               HKDF-Expand with SHA-256, of the seed and the 32 random bytes
+//! Envelope data:         32 random bytes | nonce, 12 bytes | AES-256-GCM of the value
+//! encryption key:        HKDF-Expand with SHA-256, of the seed and the 32 random bytes
 //! ```
 //!
-//! Compat: byte for byte kube-apiserver's. Before 1.29 the secret was the key itself, and there
-//! were no random bytes; such values are opened too.
+//! Compat: the format is byte for byte that of kube-apiserver. Before 1.29, the secret was the
+//! key itself and there were no random bytes. Such values can also be decrypted.
 
 use std::collections::BTreeMap;
 
@@ -19,7 +19,8 @@ use super::client::WrappedSecret;
 use super::error::KmsError;
 use crate::encryption::cipher::{Cipher, OpenError};
 
-/// The length of a seed, of the random bytes of a value, and of its key.
+/// The length in bytes of a seed, of the random bytes stored with each value, and of the derived
+/// key.
 pub(super) const SEED_BYTES: usize = 32;
 const FIELD_BYTES_MAX: usize = 1024;
 const ANNOTATIONS_BYTES_MAX: usize = 32 * 1024;
@@ -34,19 +35,19 @@ struct Envelope {
     ciphertext: Vec<u8>,
     #[prost(btree_map = "string, bytes", tag = "4")]
     annotations: BTreeMap<String, Vec<u8>>,
-    /// 0 for a key, 1 for a seed.
+    /// The type of the encrypted secret: 0 for a key, 1 for a seed.
     #[prost(int32, tag = "5")]
     secret_type: i32,
 }
 
-/// A stored value, read but not opened.
+/// A stored value that has been parsed but not yet decrypted.
 pub(super) struct SealedValue {
     data: Vec<u8>,
     pub(super) wrapped: WrappedSecret,
     pub(super) has_seed: bool,
 }
 
-/// Seals a value for a place with a key of its own.
+/// Encrypts a value for a storage path, using a fresh key derived from `seed`.
 pub(super) fn seal(seed: &[u8], wrapped: &WrappedSecret, value: &[u8], place: &str) -> Vec<u8> {
     let mut data = rand::random::<[u8; SEED_BYTES]>().to_vec();
     derive(seed, &data).seal(value, place, &mut data);
@@ -66,7 +67,7 @@ impl SealedValue {
         Ok(Self { data, wrapped, has_seed: secret_type == 1 })
     }
 
-    /// Opens it with the secret that the plugin decrypted.
+    /// Decrypts the value with the secret that the plugin has decrypted.
     pub(super) fn open(&self, secret: &[u8], place: &str) -> Result<Vec<u8>, KmsError> {
         let opened = if self.has_seed {
             let parts = self.data.split_at_checked(SEED_BYTES).ok_or(OpenError::TooShort);
@@ -85,7 +86,7 @@ fn derive(seed: &[u8], info: &[u8]) -> Cipher {
     filled.ok().and_then(|()| Cipher::gcm(&key)).expect("SHA-256 gives the 32 bytes of a key")
 }
 
-/// Refuses what kube-apiserver would not read back.
+/// Rejects an encrypted secret that kube-apiserver would not accept when reading it back.
 pub(super) fn check(wrapped: &WrappedSecret) -> Result<(), KmsError> {
     let WrappedSecret { ciphertext, key_id, annotations } = wrapped;
     for (what, bytes) in [("encrypted DEK source", ciphertext.len()), ("keyID", key_id.len())] {

@@ -1,10 +1,11 @@
-//! The provider `kms`: a key management service holds the key, and a plugin speaks for it.
+//! The `kms` provider: a key management service holds the key, and the server reaches that service
+//! through a plugin.
 //!
-//! The server draws a random seed, has the plugin encrypt it, and derives a key for each value from
-//! it. The encrypted seed is stored with the value. When the plugin reports another key, the server
-//! draws another seed.
+//! The server generates a random seed, has the plugin encrypt it, and derives a key for each value
+//! from the seed. The encrypted seed is stored with the value. When the plugin reports a new key
+//! ID, the server generates a new seed.
 //!
-//! Invariants: a write never calls the plugin; reads call it once for each seed that they meet.
+//! Invariants: a write never calls the plugin, and reads call the plugin once per distinct seed.
 
 mod client;
 mod envelope;
@@ -25,22 +26,24 @@ pub(super) use self::error::KmsError;
 use self::error::RpcError;
 use super::rules::DecryptedValue;
 
-/// How often a healthy plugin is asked for its status.
+/// The interval between status checks of a healthy plugin.
 const PROBE_INTERVAL: Duration = Duration::from_secs(10);
-/// How soon a plugin is asked again after a failure.
+/// The delay before a plugin is called again after a failure.
 const RETRY_INTERVAL: Duration = Duration::from_secs(1);
-/// How long a seed seals after the plugin last confirmed its key. Compat: kube-apiserver's.
+/// The time for which a seed may be used for writes after the plugin last confirmed its key.
+/// Compat: the same value as in kube-apiserver.
 const SEED_LIFETIME: Duration = Duration::from_secs(180);
-/// How many decrypted secrets are kept. Each start of a server and each rotation makes one.
+/// The maximum number of cached decrypted secrets. Every server start and every key rotation
+/// creates a new secret.
 const SECRETS_MAX: usize = 4096;
 
-/// One plugin, with the secrets that it has decrypted.
+/// A KMS plugin, with a cache of the secrets that the plugin has decrypted.
 pub(super) struct KmsProvider {
     name: String,
-    /// What its stored values begin with.
+    /// The prefix of the values that this provider stores.
     pub(super) mark: String,
     client: KmsClient,
-    /// The seed for writes, and when it expires.
+    /// The seed for writes, and its expiry time.
     seed: Mutex<Option<(Arc<WriteSeed>, Instant)>>,
     secrets: Mutex<HashMap<WrappedSecret, Arc<Decryption>>>,
     fault: Mutex<Option<KmsError>>,
@@ -51,7 +54,8 @@ struct WriteSeed {
     wrapped: WrappedSecret,
 }
 
-/// A secret, or when and why the plugin did not give it. All readers wait for one call.
+/// A decrypted secret, or the time and reason of a failed decryption. Concurrent readers share one
+/// call to the plugin.
 type Decryption = OnceCell<Result<Vec<u8>, (Instant, RpcError)>>;
 
 impl std::fmt::Debug for KmsProvider {
@@ -72,7 +76,7 @@ impl KmsProvider {
         }
     }
 
-    /// Asks the plugin for its status now, and from then on until the provider is dropped.
+    /// Checks the plugin's status immediately, and then periodically until the provider is dropped.
     pub(super) async fn start(self: &Arc<Self>) {
         let mut pause = self.probe().await;
         let provider = Arc::downgrade(self);
@@ -85,13 +89,13 @@ impl KmsProvider {
         });
     }
 
-    /// Why the plugin is not healthy, if it is not.
+    /// Returns an error message if the plugin is not healthy.
     pub(super) fn fault(&self) -> Option<String> {
         let why = self.fault.lock().clone()?;
         Some(format!("kmsv2 Provider {} is not healthy, error: {why}", self.name))
     }
 
-    /// Returns how long to wait for the next probe.
+    /// Checks the plugin's status and returns the delay until the next check.
     async fn probe(&self) -> Duration {
         let fault = self.renew_seed().await.err();
         let before = std::mem::replace(&mut *self.fault.lock(), fault.clone());
@@ -134,7 +138,8 @@ impl KmsProvider {
         Ok(WriteSeed { plain, wrapped })
     }
 
-    /// Returns what is stored for a value. *Errors*: the plugin has not confirmed its key lately.
+    /// Encrypts a value and returns the bytes to store. *Errors*: the plugin has not confirmed its
+    /// key recently.
     pub(super) fn seal(&self, value: &[u8], place: &str) -> Result<Vec<u8>, KmsError> {
         let seed = self.seed.lock().clone().filter(|(_, expiry)| Instant::now() < *expiry);
         let Some((seed, _)) = seed else {
@@ -145,7 +150,8 @@ impl KmsProvider {
             .concat())
     }
 
-    /// Opens what follows the mark. It is stale if the plugin has another key by now.
+    /// Decrypts the bytes that follow the provider's prefix. The value is stale if the plugin has
+    /// since switched to another key.
     pub(super) async fn open(
         &self,
         stored: &[u8],

@@ -10,10 +10,10 @@ use crate::status::{FieldErrors, quoted};
 use crate::validation::at::At;
 
 pub(crate) const MEMBERS: [&str; 5] = ["apiVersion", "name", "endpoint", "timeout", "cachesize"];
-/// Compat: kube-apiserver's.
+/// The default timeout for calls to a plugin. Compat: the same value as in kube-apiserver.
 const TIMEOUT: Duration = Duration::from_secs(3);
 
-/// Checks a provider; `names` are those of the providers before it.
+/// Validates a `kms` provider. `names` contains the names of the preceding providers.
 pub(crate) fn validate(kms: &At, names: &mut HashSet<String>, errors: &mut FieldErrors) {
     let [version, name, endpoint, timeout, cache_size] = MEMBERS.map(|member| kms.at(member));
     let text = name.text();
@@ -52,7 +52,8 @@ fn duration(text: &str) -> Option<Duration> {
 }
 
 impl KmsProvider {
-    /// The provider of valid settings. It does not call its plugin before it is started.
+    /// Creates a provider from validated settings. The provider does not call its plugin until it
+    /// is started.
     pub(crate) fn of(kms: &Value) -> Self {
         let text = |member: &str| kms[member].as_str().unwrap_or_default();
         let path = text("endpoint").trim_start_matches("unix:");

@@ -1,4 +1,4 @@
-//! What custom resources have in common.
+//! The behaviour that all custom resources share.
 
 use async_trait::async_trait;
 use schema::Value;
@@ -13,7 +13,8 @@ use crate::registry::rules::{Generation, ResourceRule, StatusMetadata};
 use crate::registry::serving::Registry;
 use crate::status::Status;
 
-/// A kind whose status is a member as any other.
+/// The kind definition for custom resources without a status subresource, for which `status` is an
+/// ordinary field.
 pub(crate) static CUSTOM: Kind = Kind {
     hooks: Hooks { known_finalizers: false, warnings: of_finalizers, ..NAMED },
     rule: ResourceRule {
@@ -25,7 +26,7 @@ pub(crate) static CUSTOM: Kind = Kind {
     ..Kind::of("", "")
 };
 
-/// A kind whose status is a part of its own.
+/// The kind definition for custom resources with a status subresource.
 pub(crate) static CUSTOM_WITH_STATUS: Kind = Kind {
     rule: ResourceRule {
         generation: Generation::Content,
@@ -58,7 +59,8 @@ impl Behaviour for CustomBehaviour {
     }
 }
 
-/// Compat: what is refused of built-in kinds is warned of here.
+/// Returns warnings about newly added finalizers. Compat: finalizer names that are errors for
+/// built-in kinds are only warnings for custom resources.
 fn of_finalizers(new: &Value, old: Option<&Value>) -> Vec<String> {
     const KNOWN: [&str; 3] = ["kubernetes", "orphan", "foregroundDeletion"];
     let before = old.map(object::finalizers).unwrap_or_default();

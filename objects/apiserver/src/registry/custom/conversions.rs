@@ -1,10 +1,12 @@
-//! Conversions that a write needs on its way: for owners of fields in other versions, for admission
-//! in an equivalent version, and for the answer.
+//! The version conversions that a write needs: for field managers in other versions, for admission
+//! in an equivalent version, and for the response.
 //!
-//! The code that merges and compares objects cannot wait for a webhook. `with_conversions` runs it
-//! until it needs a conversion, calls the webhook, and runs it again with the result at hand.
+//! The code that merges and compares objects is synchronous and cannot wait for a webhook.
+//! `with_conversions` runs that code until it needs a conversion, calls the webhook, and then runs
+//! the code again with the result available.
 //!
-//! Invariant: no thread waits for a webhook, and a run that missed a conversion is discarded.
+//! Invariant: no thread blocks on a webhook, and the result of a run that lacked a conversion is
+//! discarded.
 
 use std::cell::RefCell;
 
@@ -14,16 +16,17 @@ use super::ConversionError;
 use crate::registry::served_resource::ServedResource;
 use crate::status::Status;
 
-/// A write needs four conversions for each version that has field owners, and three more.
+/// The maximum number of conversions for one step of a write. A write needs four conversions for
+/// each version that has field managers, plus three.
 const CONVERSIONS_MAX: usize = 100;
 
-/// An object, and the `apiVersion` that it is wanted in.
+/// An object and the `apiVersion` to convert it to.
 type ConversionRequest = (Value, String);
 
 #[derive(Default)]
 struct ConversionResults {
     known: Vec<(ConversionRequest, Result<Value, ConversionError>)>,
-    /// The first conversion that the present run missed.
+    /// The first conversion that the current run needed but did not have.
     missing: Option<ConversionRequest>,
 }
 
@@ -32,13 +35,13 @@ tokio::task_local! {
 }
 
 impl ServedResource {
-    /// Whether a webhook converts between the versions of this resource.
+    /// Returns whether a webhook converts between the versions of this resource.
     pub(crate) fn has_converter(&self) -> bool {
         self.custom.as_ref().is_some_and(|rules| rules.versions.converter.is_some())
     }
 
-    /// Runs a step that may convert objects of this resource. The step runs once unless it needs
-    /// the webhook; it must need the same conversions in every run.
+    /// Runs a step that may convert objects of this resource. The step runs only once unless it
+    /// needs the webhook. The step must request the same conversions in every run.
     pub(crate) async fn with_conversions<T>(&self, mut step: impl FnMut() -> T) -> T {
         let Some(rules) = self.custom.as_ref().filter(|_| self.has_converter()) else {
             return step();
@@ -56,8 +59,8 @@ impl ServedResource {
         }
     }
 
-    /// Converts a custom object to this version; returns built-in objects as they are. Call it
-    /// inside `with_conversions`.
+    /// Converts a custom object to this version, and returns a built-in object unchanged. Must be
+    /// called inside `with_conversions`.
     ///
     /// *Errors*: the webhook failed.
     pub(crate) fn convert_custom(&self, mut object: Value) -> Result<Value, ConversionError> {
@@ -65,7 +68,7 @@ impl ServedResource {
         if !object.is_object() || object["apiVersion"] == rules.api_version {
             return Ok(object);
         }
-        // Only the empty state before a creation has no version.
+        // Only the empty object that stands for the state before a create has no version.
         if !self.has_converter() || object["apiVersion"].is_null() {
             object["apiVersion"] = rules.api_version.as_str().into();
             return Ok(object);
@@ -82,8 +85,8 @@ impl ServedResource {
         found.ok().flatten().unwrap_or(Err(ConversionError::Pending))
     }
 
-    /// Returns what a reader gets after this object was written: the stored version of a custom
-    /// resource may drop fields and add defaults.
+    /// Returns the object as a reader would see it after the write. Converting a custom object to
+    /// its stored version may drop fields and add defaults.
     pub(crate) async fn read_back(&self, object: Value) -> Result<Value, Status> {
         let Some(rules) = self.custom.as_ref().filter(|rules| !rules.is_stored()) else {
             return Ok(object);

@@ -1,4 +1,4 @@
-//! Objects as they are read: from a request and from the store.
+//! Decodes custom objects from requests and from the store.
 
 use std::borrow::Cow;
 
@@ -10,7 +10,7 @@ use crate::cache::{InvalidObject, ReadObject, StoredReader};
 use crate::registry::{object, selectable};
 use crate::status::FieldError;
 
-/// Objects may have been stored by an older schema: they are read by the present one.
+/// Decodes stored objects with the current schema, even if they were written under an older schema.
 impl StoredReader for CustomRules {
     fn read(&self, json: &[u8]) -> Result<ReadObject, InvalidObject> {
         let mut value: Value = serde_json::from_slice(json)?;
@@ -27,7 +27,8 @@ impl StoredReader for CustomRules {
         }
         self.schema.prune(&mut value);
         self.schema.drop_nulls(&mut value);
-        // With several versions, the storage added the defaults of the one it was written in.
+        // If there are several versions, the storage has already applied the defaults of the
+        // version that the object was written in.
         if !self.versions.are_several() {
             self.schema.add_defaults(&mut value);
         }
@@ -44,10 +45,10 @@ impl StoredReader for CustomRules {
 }
 
 impl CustomRules {
-    /// Brings what a client sent into the form of this version.
+    /// Prunes and defaults an object from a client according to this version's schema.
     ///
-    /// Returns what it does not know, in kube-apiserver's words. *Errors*: metadata of an object
-    /// inside it that cannot be read.
+    /// Returns the findings about unknown fields, worded as in kube-apiserver. *Errors*: the
+    /// metadata of an embedded object is invalid.
     pub(crate) fn read(&self, value: &mut Value) -> Result<Vec<String>, FieldError> {
         let mut unknown = self.schema.prune(value);
         self.schema.drop_nulls(value);
@@ -55,9 +56,11 @@ impl CustomRules {
         Ok(unknown.into_iter().map(|path| format!("unknown field \"{path}\"")).collect())
     }
 
-    /// Reads the metadata of embedded objects, returns its unknown fields, and adds defaults.
+    /// Normalizes the metadata of embedded objects, applies defaults, and returns the unknown
+    /// fields of that metadata.
     ///
-    /// Compat: the result of an apply gets this alone, so its nulls are validated, not dropped.
+    /// Compat: the result of an apply goes through only this step, so its nulls are validated
+    /// rather than dropped.
     pub(crate) fn complete(&self, value: &mut Value) -> Result<Vec<String>, FieldError> {
         let mut unknown = Vec::new();
         if self.schema.has_resources() {

@@ -1,4 +1,5 @@
-//! The replicas of a custom object: its scale, by the paths that its definition names.
+//! Reads and writes the replica counts of a custom object, using the scale paths from its
+//! definition.
 
 use schema::Value;
 use schema::patch::go_text;
@@ -8,13 +9,13 @@ use super::ScalePaths;
 use crate::status::{FieldErrors, FieldPath, Status};
 
 impl ScalePaths {
-    /// The members that lead to the wanted replicas.
+    /// Returns the field names on the path to the desired replica count.
     pub(crate) fn wanted_path(&self) -> Vec<&str> {
         names(&self.wanted).collect()
     }
 
-    /// Spec and status of an object's scale. *Errors*: 500 for an object that does not say how many
-    /// replicas it wants, if `must_say`.
+    /// Returns the spec and status of an object's `Scale`. *Errors*: 500 if `must_say` is set and
+    /// the object has no desired replica count.
     pub(crate) fn read(&self, object: &Value, must_say: bool) -> Result<(Value, Value), Status> {
         let number = |path| member(object, path, "int64", Value::as_i64).ok().flatten();
         let wanted = number(&self.wanted);
@@ -35,7 +36,7 @@ impl ScalePaths {
         Ok((spec, status))
     }
 
-    /// Says in an object how many replicas it wants.
+    /// Sets the desired replica count in an object.
     pub(crate) fn write(&self, object: &mut Value, replicas: i64) {
         let mut place = object;
         for name in names(&self.wanted) {
@@ -48,7 +49,7 @@ impl ScalePaths {
     }
 }
 
-/// Whether the numbers of an object can be those of a scale.
+/// Validates that an object's replica counts and selector can be represented in a `Scale`.
 pub(super) fn validate(
     paths: &ScalePaths,
     object: &Value,
@@ -81,9 +82,10 @@ fn names(path: &str) -> impl Iterator<Item = &str> {
     path.trim_start_matches('.').split('.')
 }
 
-/// The member at a path; none for no path, or where nothing stands.
+/// Returns the value at a path, or `None` if the path is empty or the field is missing.
 ///
-/// *Errors*: in Go's words, what stands in the way.
+/// *Errors*: a value on the path has the wrong type. The message is worded as in Kubernetes' Go
+/// code.
 fn member<'a, T>(
     object: &'a Value,
     path: &str,

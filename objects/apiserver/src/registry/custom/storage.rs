@@ -1,9 +1,10 @@
-//! The store as one version of a custom resource sees it: every object has that version.
+//! A view of the store in which every object of a custom resource has one particular version.
 //!
-//! Each version in use has its own cache on such a storage. So the verbs, selectors and watches
-//! know nothing of conversion, and a change is converted once for all readers.
+//! Each version in use has its own cache on top of such a storage. Request handlers, selectors and
+//! watches therefore do not deal with conversion, and each change is converted once for all
+//! readers.
 //!
-//! Invariant: a conversion that fails writes nothing and skips no change of a watch.
+//! Invariant: a failed conversion writes nothing and does not make a watch skip a change.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -19,10 +20,10 @@ use crate::storage::{
     StorageError, StorageWatch, WatchFrom, WriteOutcome,
 };
 
-/// How much is converted in one call, unless a single object is larger.
+/// The maximum total size of the objects converted in one call, unless a single object is larger.
 const BATCH_BYTES_MAX: usize = 1024 * 1024;
 
-/// See the module's page.
+/// A storage that converts custom objects between their stored version and one served version.
 #[derive(Clone)]
 pub(crate) struct VersionStorage {
     pub(crate) inner: Arc<dyn Storage>,
@@ -30,8 +31,8 @@ pub(crate) struct VersionStorage {
 }
 
 impl VersionStorage {
-    /// Converts stored values in place, batch by batch. Values that are not JSON or have an
-    /// unknown version stay as they are, and the cache reports them.
+    /// Converts stored values in place, in batches. Values that are not JSON or have an unknown
+    /// version are left unchanged, and the cache reports them.
     async fn decode(&self, mut values: Vec<&mut Bytes>) -> Result<(), StorageError> {
         let CustomRules { versions, api_version, .. } = &*self.rules;
         while !values.is_empty() {
@@ -70,7 +71,7 @@ impl VersionStorage {
         batch: Result<ChangeBatch, StorageError>,
     ) -> Result<ChangeBatch, StorageError> {
         let mut batch = batch?;
-        // The cache has the previous values already.
+        // Skip converting the previous values, because the cache already has them.
         batch.changes.iter_mut().for_each(|change| change.previous = None);
         let values = batch.changes.iter_mut().map(|change| &mut change.value).collect();
         self.decode(values).await?;
@@ -97,7 +98,7 @@ impl Storage for VersionStorage {
         let mut got = self.inner.get(key).await?;
         if let Some(stored) = &mut got.stored {
             let revision = stored.revision;
-            // Compat: kube-apiserver's words, though the stored object is intact.
+            // Compat: use kube-apiserver's message, although the stored object is intact.
             self.decode(vec![&mut stored.value]).await.map_err(|why| {
                 StorageError::Conversion(format!(
                     "StorageError: corrupt object, Code: 7, Key: {key}, ResourceVersion: 0, \
@@ -141,7 +142,8 @@ impl Storage for VersionStorage {
         ttl: Option<Duration>,
     ) -> Result<WriteOutcome, StorageError> {
         let value = self.encode(value).await?;
-        // The stored version may have no place for what changed.
+        // The changed fields may not exist in the stored version, in which case the write is a
+        // no-op.
         if !self.rules.is_stored()
             && let Some(stored) = self.inner.get(key).await?.stored
             && (stored.revision, &stored.value) == (expected, &value)
@@ -156,7 +158,8 @@ impl Storage for VersionStorage {
         self.decode_written(self.inner.delete_if(key, expected).await?).await
     }
 
-    /// A write without a change moves an object to the present storage version and schema.
+    /// Returns whether the object must be rewritten even by an update without changes, to migrate
+    /// it to the current storage version and schema.
     async fn is_stale(&self, key: &str) -> Result<bool, StorageError> {
         let Some(stored) = self.inner.get(key).await?.stored else { return Ok(false) };
         let (versions, stored) = (&self.rules.versions, parse(&stored.value));

@@ -1,4 +1,4 @@
-//! What makes a custom object valid, besides its metadata.
+//! Validates everything in a custom object except its metadata.
 
 use cel_rules::definition::{FaultReason, FaultValue, RuleFault};
 use schema::Value;
@@ -11,7 +11,8 @@ use crate::status::{BadValue, FieldError, FieldErrorKind, FieldErrors, FieldPath
 use crate::validation::at::At;
 use crate::validation::metadata;
 
-/// The faults of objects that are not what their schema says.
+/// The error kinds which show that an object violates its schema. CEL rules are not evaluated on
+/// such an object.
 const UNFIT: [FieldErrorKind; 5] = [
     FieldErrorKind::NotSupported,
     FieldErrorKind::Required,
@@ -59,7 +60,7 @@ fn shown_path(path: String) -> String {
 }
 
 impl CustomRules {
-    /// Validates a new object, an update or a status update. Faults in unchanged fields are
+    /// Validates a new object, an update or a status update. Errors in unchanged fields are
     /// returned as warnings and do not fail the write.
     pub(crate) fn validate(
         &self,
@@ -84,7 +85,7 @@ impl CustomRules {
         if !is_status && self.schema.has_resources() {
             self.validate_resources(new, errors);
         }
-        // What was there twice may stay so.
+        // Duplicates are tolerated if the old object already had duplicates.
         let duplicates = self.schema.duplicates(new);
         let was_valid = || old.is_none_or(|old| self.schema.duplicates(old).is_empty());
         if !duplicates.is_empty() && was_valid() {
@@ -93,8 +94,8 @@ impl CustomRules {
         self.evaluate(new, old, errors)
     }
 
-    /// The rules in CEL. They are written for objects that their schema allows, so that none runs
-    /// on others.
+    /// Evaluates the CEL rules. The rules assume that the object conforms to its schema, so they
+    /// are skipped if it does not.
     fn evaluate(&self, new: &Value, old: Option<&Value>, errors: &mut FieldErrors) -> Vec<String> {
         let Some(rules) = &self.rules else { return Vec::new() };
         if errors.is_full() || errors.iter().any(|error| UNFIT.contains(&error.kind)) {
@@ -116,7 +117,7 @@ impl CustomRules {
         warnings
     }
 
-    /// Objects inside the object.
+    /// Validates the resources embedded in an object.
     fn validate_resources(&self, new: &Value, errors: &mut FieldErrors) {
         let mut of_metadata = FieldErrors::new();
         let faults =

@@ -1,7 +1,7 @@
-//! The versions of a custom resource, and how an object gets from one to another.
+//! The versions of a custom resource, and the conversion of objects between them.
 //!
-//! Invariant: an object has the defaults of the version that it is stored in, and no field that the
-//! version it is read in does not know. Must not know: how a webhook is called.
+//! Invariant: an object has the defaults of the version that it is stored in, and has no field that
+//! is unknown to the version that it is read in. Must not know: how a webhook is called.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -12,7 +12,7 @@ use schema::structural::StructuralSchema;
 
 use crate::storage::StorageError;
 
-/// A stored object is in a version that its definition lacks.
+/// The error for a stored object whose version is missing from the definition.
 #[derive(Debug, thiserror::Error)]
 #[error("request to convert CR from an invalid group/version: {0}")]
 pub(super) struct UnknownVersion(String);
@@ -38,7 +38,7 @@ impl From<ConversionError> for StorageError {
     }
 }
 
-/// Converts objects between versions whose shapes differ.
+/// Converts objects between versions with different schemas.
 #[async_trait]
 pub(crate) trait VersionConverter: std::fmt::Debug + Send + Sync {
     /// Returns as many objects as it is given, in their order. None of the given ones has the
@@ -50,16 +50,16 @@ pub(crate) trait VersionConverter: std::fmt::Debug + Send + Sync {
     ) -> Result<Vec<Value>, ConversionError>;
 }
 
-/// All versions of one definition, served or not.
+/// All versions of one definition, whether served or not.
 #[derive(Debug)]
 pub(crate) struct CustomVersions {
-    /// By `apiVersion`.
+    /// The schema of each version, by `apiVersion`.
     pub(crate) schemas: HashMap<String, Arc<StructuralSchema>>,
-    /// The `apiVersion` that objects are written in.
+    /// The `apiVersion` in which objects are stored.
     pub(crate) stored: String,
-    /// None where a conversion changes nothing but `apiVersion`.
+    /// The conversion webhook. `None` if a conversion changes only `apiVersion`.
     pub(crate) converter: Option<Box<dyn VersionConverter>>,
-    /// A hash of all that decides how a stored object is read.
+    /// A hash of all settings that affect how a stored object is decoded.
     pub(crate) digest: [u8; 32],
 }
 
@@ -68,8 +68,8 @@ impl CustomVersions {
         self.schemas.len() > 1
     }
 
-    /// Rejects a stored object in a version that the definition lacks: no schema describes it, and
-    /// another version's schema would prune it.
+    /// Rejects a stored object whose version is missing from the definition. No schema describes
+    /// such an object, and another version's schema would prune it.
     pub(super) fn check_known(&self, object: &Value) -> Result<(), UnknownVersion> {
         let written_in = object["apiVersion"].as_str().unwrap_or_default();
         if self.schemas.contains_key(written_in) {
@@ -78,7 +78,7 @@ impl CustomVersions {
         Err(UnknownVersion(written_in.to_owned()))
     }
 
-    /// Applies the present schema of its own version to a stored object.
+    /// Prunes and defaults a stored object with the current schema of the object's own version.
     pub(super) fn prune_and_default(&self, object: &mut Value) {
         if let Some(schema) = self.schemas.get(object["apiVersion"].as_str().unwrap_or_default()) {
             schema.prune(object);
@@ -87,7 +87,8 @@ impl CustomVersions {
         }
     }
 
-    /// Converts objects that come from the store, each of the version that it was written in.
+    /// Prunes and defaults stored objects in the versions that they were written in, and then
+    /// converts them to `wanted`.
     pub(crate) async fn decode(
         &self,
         objects: &mut [Value],
@@ -97,8 +98,8 @@ impl CustomVersions {
         self.convert(objects, wanted).await
     }
 
-    /// Converts the objects that have another version, with one call of the converter at most.
-    /// After an error the objects are lost.
+    /// Converts the objects that are not yet in version `wanted`, with at most one call to the
+    /// converter. After an error, the contents of `objects` are lost.
     pub(crate) async fn convert(
         &self,
         objects: &mut [Value],
@@ -111,7 +112,8 @@ impl CustomVersions {
         Ok(())
     }
 
-    /// The same, but nulls stay: in the middle of an apply they stand for what was emptied.
+    /// Converts objects to version `wanted` but keeps their nulls, which mark cleared fields during
+    /// an apply.
     pub(super) async fn reshape(
         &self,
         objects: &mut [Value],

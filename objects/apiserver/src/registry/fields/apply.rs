@@ -1,8 +1,8 @@
 //! Merges an applied configuration into an object. The applier owns the fields that it sets, and
-//! takes fields from other owners only with `force`.
+//! takes over fields from other owners only with `force`.
 //!
-//! Invariants: a field that the applier no longer sets is removed, unless it has another owner; a
-//! conflict changes nothing.
+//! Invariants: a field that the applier stops setting is removed unless the field has another
+//! owner. An apply that conflicts changes nothing.
 
 use schema::apply::{FieldSet, Layout, changes, fault, fields_of, merge, prune, with_named_fields};
 use schema::{Value, typed};
@@ -19,22 +19,22 @@ use crate::registry::serving::Registry;
 use crate::registry::state::Current;
 use crate::status::{Reason, Status};
 
-/// The most text of conflicting paths that one response lists, in bytes.
+/// The maximum total size of the conflicting paths listed in one response, in bytes.
 const CONFLICT_BYTES_MAX: usize = 1 << 20;
 
 /// The configuration that a client applies.
 #[derive(Debug)]
 pub(crate) struct ApplyConfiguration {
-    /// The object, with its kind and version checked.
+    /// The applied object, whose kind and version have been checked.
     pub(crate) value: Value,
     pub(crate) author: Author,
-    /// Whether it takes fields of others.
+    /// Whether the apply takes over conflicting fields from other owners.
     pub(crate) force: bool,
 }
 
-/// Why something is not applied.
+/// The reason why an apply failed.
 enum ApplyRefusal {
-    /// Others own fields that it changes.
+    /// The apply changes fields that other managers own.
     Conflicts(Vec<Ownership>),
     Other(Status),
 }
@@ -46,10 +46,11 @@ impl From<Status> for ApplyRefusal {
 }
 
 impl Registry {
-    /// Applies to a stored object, or to nothing. The answer is in the row's version, with its
-    /// owners, and insists on the revision of the live object unless it names another.
+    /// Applies a configuration to a stored object, or to an empty object if none exists. The result
+    /// is in the resource's version and has updated `managedFields`. It carries the live object's
+    /// revision as a precondition unless the configuration names another revision.
     ///
-    /// *Errors*: 409 with a cause for each conflicting field; 400 and 500 for an invalid object.
+    /// *Errors*: 409 with a cause for each conflicting field; 400 or 500 for an invalid object.
     pub(crate) fn apply_to(
         &self,
         row: &ServedResource,
@@ -58,7 +59,7 @@ impl Registry {
     ) -> Result<Value, Status> {
         let mut outcome = self.merged(row, applied, live, applied.force);
         let is_kubectl = applied.author.manager == last_applied::MANAGER;
-        // Compat: fields set by client-side apply do not conflict for the same program.
+        // Compat: for kubectl, fields that its client-side apply set do not count as conflicts.
         if let (true, Some(live), Err(ApplyRefusal::Conflicts(conflicts))) =
             (is_kubectl, live, &mut outcome)
             && let Some(allowed) = self.fields_of_client(row, live)
@@ -125,7 +126,7 @@ impl Registry {
         owners.give_up(Some(&owner), &comparisons);
         if let Some(mut own) = owners.remove(&owner) {
             remove_unowned(&mut own.fields);
-            // Compat: an apply that changes nothing gets no timestamp.
+            // Compat: an apply that changes nothing does not update the timestamp.
             if new != before {
                 own.time = Some(author.now.clone());
             }
@@ -141,7 +142,8 @@ impl Registry {
         Ok(new)
     }
 
-    /// Removes fields that the applier set last time and now omits, unless they have another owner.
+    /// Removes the fields that the applier set last time and omits this time, unless they have
+    /// another owner.
     fn without_unnamed(
         &self,
         row: &ServedResource,
@@ -168,7 +170,7 @@ impl Registry {
             pruned_row = Some(other);
         }
         let left = self.reshaped(pruned_row.as_ref().unwrap_or(&old_row), &old_row, pruned)?;
-        // What was not the applier's stays, also where all around it went.
+        // Keep fields that the applier did not own, even if all surrounding fields were removed.
         let mut gone = all_fields(layout, &merged);
         gone.take(&all_fields(layout, &left));
         let mut merged = merged;
@@ -176,7 +178,8 @@ impl Registry {
         self.reshaped(&old_row, row, merged)
     }
 
-    /// An object of one version in another. A built-in one that cannot be converted stays as it is.
+    /// Converts an object from one version to another. A built-in object that cannot be converted
+    /// is returned unchanged.
     ///
     /// *Errors*: a conversion webhook failed.
     pub(super) fn reshaped(
@@ -199,7 +202,8 @@ impl Registry {
         Ok(there.unwrap_or(object))
     }
 
-    /// The unchanged fields that client-side apply set; `None` if it did not create the object.
+    /// Returns the fields that client-side apply set and that have not changed since, or `None` if
+    /// the object has no usable last-applied annotation.
     fn fields_of_client(&self, row: &ServedResource, live: &Current) -> Option<FieldSet> {
         let last = last_applied::read(&live.value)?;
         let layout = row.layout();
@@ -216,7 +220,7 @@ impl Registry {
     }
 }
 
-/// The fields of all owners, those of one version first.
+/// Returns the fields of all owners, grouped by API version, with the version `first` at the front.
 fn owned_by_version(owners: &Owners, first: &str) -> Vec<(String, FieldSet)> {
     let mut owned = vec![(first.to_owned(), FieldSet::default())];
     for it in owners.iter() {
@@ -229,7 +233,7 @@ fn owned_by_version(owners: &Owners, first: &str) -> Vec<(String, FieldSet)> {
     owned
 }
 
-/// Takes out of an object what is neither in `left` nor owned.
+/// Removes from `all` the fields that are neither present in `left` nor owned.
 fn keep_owned(row: &ServedResource, mut all: Value, left: &Value, owned: &FieldSet) -> Value {
     let layout = row.layout();
     let mut gone = all_fields(layout, &all);
@@ -257,7 +261,8 @@ fn check(row: &ServedResource, layout: Layout<'_>, patch: &Value) -> Result<(), 
     }
 }
 
-/// `default/web; apps/v1, Kind=Deployment`.
+/// Describes the applied object for an error message, such as `default/web; apps/v1,
+/// Kind=Deployment`.
 fn described(row: &ServedResource, patch: &Value) -> String {
     let [namespace, name] = ["namespace", "name"].map(|field| object::text(patch, field));
     format!("{namespace}/{name}; {}", type_text(row))
@@ -267,7 +272,8 @@ fn type_text(row: &ServedResource) -> String {
     format!("{}/{}, Kind={}", row.group(), row.facts.version, row.kind())
 }
 
-/// Compat: a merged object is converted and not decoded, so its errors differ from a body's.
+/// Converts a merged object to its typed form. Compat: kube-apiserver converts rather than decodes
+/// a merged object, so the errors differ from those for a request body.
 fn converted(row: &ServedResource, mut merged: Value) -> Result<Value, String> {
     if row.custom.is_none() {
         schema::patch::restore_types(&row.schema, row.type_id, &mut merged)
@@ -285,7 +291,7 @@ fn unconverted(row: &ServedResource, patch: &Value, why: &str) -> String {
     )
 }
 
-/// 409, with a cause for each field that has another owner.
+/// Builds a 409 error with a cause for each field that has another owner.
 fn conflict(conflicts: &[Ownership]) -> Status {
     let mut conflicts: Vec<&Ownership> = conflicts.iter().collect();
     conflicts.sort_by_key(|it| it.owner.conflict_order());

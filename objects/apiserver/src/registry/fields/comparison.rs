@@ -1,6 +1,6 @@
-//! The fields that a write changes, in each API version that has field owners.
+//! Computes the fields that a write changes, in each API version that has field owners.
 //!
-//! Invariant: objects are compared once for each shape that they have in these versions.
+//! Invariant: objects are compared only once for each distinct schema among these versions.
 
 use std::borrow::Cow;
 use std::collections::BTreeSet;
@@ -19,7 +19,7 @@ use crate::registry::served_resource::ServedResource;
 use crate::registry::serving::Registry;
 use crate::storage::Revision;
 
-/// Changes by version, of those that are served.
+/// The changes of one write in each relevant API version that is served.
 pub(super) struct Comparisons(Vec<(String, Arc<Changes>)>);
 
 /// Two states of an object cannot be compared.
@@ -34,7 +34,7 @@ pub(super) enum ComparisonError {
     Conversion(#[from] ConversionError),
 }
 
-/// A row, or that of the same objects in another version.
+/// The resource of the request, or the same resource in another version.
 pub(super) enum VersionRow<'row> {
     Own(&'row ServedResource),
     Other(Arc<ServedResource>),
@@ -52,7 +52,7 @@ impl Deref for VersionRow<'_> {
 }
 
 impl Comparisons {
-    /// What changes in a version.
+    /// Returns the changes in one API version.
     pub(super) fn of(&self, api_version: &str) -> Option<&Changes> {
         let found = self.0.iter().find(|(version, _)| version == api_version)?;
         Some(&found.1)
@@ -64,15 +64,16 @@ impl Comparisons {
         self.0.pop().map(|(_, changes)| Arc::unwrap_or_clone(changes))
     }
 
-    /// Whether a version is served.
+    /// Returns whether there is a comparison for the API version, which means that the version is
+    /// served.
     pub(super) fn knows(&self, api_version: &str) -> bool {
         self.of(api_version).is_some()
     }
 }
 
 impl Registry {
-    /// Compares two stored states of an object in the row's version and in those of its owners.
-    /// What was not there is compared with Go's zero value.
+    /// Compares two stored states of an object, in the resource's version and in the versions of
+    /// the object's field owners. If there is no old state, Go's zero value is used instead.
     pub(super) fn compare(
         &self,
         row: &ServedResource,
@@ -91,7 +92,8 @@ impl Registry {
         self.compare_shown(row, door, owners, &old, &new)
     }
 
-    /// Compat: an update changes no owners if the version of one lacks a field of the object.
+    /// Checks that the object is valid in the version of every field owner. Compat: an update
+    /// leaves the owners unchanged if one of those versions lacks a field of the object.
     fn check_versions_of_owners(
         &self,
         row: &ServedResource,
@@ -109,7 +111,8 @@ impl Registry {
         Ok(())
     }
 
-    /// The same for states in the row's version.
+    /// Compares two states that are already in the resource's version, in that version and in the
+    /// versions of the field owners.
     pub(super) fn compare_shown(
         &self,
         row: &ServedResource,
@@ -119,7 +122,8 @@ impl Registry {
         new: &Value,
     ) -> Result<Comparisons, ComparisonError> {
         let own = Arc::new(changes_in(row, Some(door), old, new)?);
-        // Compat: a write of a whole custom object meets owners of the status in other versions.
+        // Compat: for a write to the main resource of a custom object, other versions are compared
+        // without a mask, so owners of the status in those versions are affected.
         let door = Some(door).filter(|door| row.custom.is_none() || !door.is_empty());
         let mut found = vec![(row.facts.api_version(), Arc::clone(&own))];
         for version in owners.iter().map(|it| &it.owner.api_version) {
@@ -139,7 +143,7 @@ impl Registry {
         Ok(Comparisons(found))
     }
 
-    /// A stored object in the row's version.
+    /// Converts a stored object to the resource's version.
     pub(super) fn stored_as<'v>(&self, row: &ServedResource, stored: &'v Value) -> Cow<'v, Value> {
         if row.conversion.is_none() {
             return Cow::Borrowed(stored);
@@ -148,9 +152,10 @@ impl Registry {
         served.map_or(Cow::Borrowed(stored), Cow::Owned)
     }
 
-    /// The row of the same objects in a version.
+    /// Returns the same resource in the given API version.
     ///
-    /// Compat: the real one does not know there what other groups call it.
+    /// Compat: kube-apiserver's field manager does not recognize the same resource under another
+    /// API group.
     pub(super) fn in_version<'row>(
         &self,
         row: &'row ServedResource,
@@ -167,13 +172,14 @@ impl Registry {
     }
 }
 
-/// Whether an object differs in nothing but `apiVersion` between two versions.
+/// Returns whether an object differs only in `apiVersion` between the two versions.
 pub(super) fn has_same_shape(one: &ServedResource, other: &ServedResource) -> bool {
     one.facts.version == other.facts.version
         || one.conversion.is_none() && other.conversion.is_none() && !one.has_converter()
 }
 
-/// The writer owns the labels that an object without any is going to take from its template.
+/// Copies the template's labels to an object that has no labels, so that the writer owns the labels
+/// that defaulting will add.
 fn fill_default_labels(row: &ServedResource, object: &mut Cow<'_, Value>) {
     let labels = row.rule.default_labels.and_then(|pointer| object.pointer(pointer));
     if let Some(labels) = labels.filter(|_| object["metadata"]["labels"].is_null()).cloned() {
@@ -181,8 +187,9 @@ fn fill_default_labels(row: &ServedResource, object: &mut Cow<'_, Value>) {
     }
 }
 
-/// Compat: what the real one's internal form has as a field is an annotation in all versions, also
-/// where the client did not send it.
+/// Adds the resource's internal annotation if it is missing. Compat: kube-apiserver's internal type
+/// has this annotation as a field, so the annotation appears in every version even if the client
+/// did not send it.
 fn fill_internal_annotation(row: &ServedResource, object: &mut Cow<'_, Value>) {
     let Some((name, zero)) = row.rule.internal_annotation else { return };
     if object["metadata"]["annotations"][name].is_null() {
@@ -194,7 +201,8 @@ fn fill_internal_annotation(row: &ServedResource, object: &mut Cow<'_, Value>) {
     }
 }
 
-/// With a door, without the fields that a write through it cannot change.
+/// Computes the changes between two states. If a subresource is given, the fields that a write
+/// through that subresource cannot change are left out.
 fn changes_in(
     row: &ServedResource,
     door: Option<&str>,
@@ -208,7 +216,7 @@ fn changes_in(
     Ok(found)
 }
 
-/// What Go has of an object before anything is read into it.
+/// Returns the Go zero value of the resource's type.
 pub(super) fn zero(row: &ServedResource) -> Value {
     typed::normalize(&row.schema, row.type_id, Value::Null).unwrap_or_default()
 }

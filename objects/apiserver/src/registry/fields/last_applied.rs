@@ -1,22 +1,24 @@
-//! The annotation in which client-side apply writes what it applied. Server-side apply by the same
-//! program keeps it up to date, so that people can go back.
+//! The annotation in which client-side apply records the last applied configuration. Server-side
+//! apply by kubectl keeps the annotation up to date, so that users can switch back to client-side
+//! apply.
 
 use schema::Value;
 
 use crate::status::json_html;
 
-/// The manager that `kubectl apply --server-side` is.
+/// The field manager name of `kubectl apply --server-side`.
 pub(super) const MANAGER: &str = "kubectl";
 const ANNOTATION: &str = "kubectl.kubernetes.io/last-applied-configuration";
 const ANNOTATIONS: &str = "/metadata/annotations";
-/// How long all annotations may be together.
+/// The maximum total size of an object's annotations, in bytes.
 const ANNOTATIONS_BYTES_MAX: usize = 256 << 10;
 
 fn annotation(object: &Value) -> Option<&str> {
     object["metadata"]["annotations"][ANNOTATION].as_str().filter(|text| !text.is_empty())
 }
 
-/// What was applied last; `None` if nothing was, or it cannot be read.
+/// Returns the last applied configuration, or `None` if the annotation is missing or cannot be
+/// parsed.
 pub(super) fn read(object: &Value) -> Option<Value> {
     serde_json::from_str(annotation(object)?).ok()
 }

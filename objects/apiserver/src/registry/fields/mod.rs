@@ -1,13 +1,13 @@
 //! Field ownership: maintains `metadata.managedFields` on every client write.
 //!
-//! An *owner* is a manager that writes through a door (the resource itself or a subresource), by
-//! updates of one version or by applying. [`track`] changes the owners when an object is created,
-//! updated or patched, [`apply`] when one is applied, [`scale`] when the replicas are changed
-//! through the subresource `scale`. What the server itself writes (bindings, evictions, marks of
-//! deletions) changes no owner.
+//! An *owner* is a field manager that writes through the main resource or a subresource, either by
+//! updates in one version or by server-side apply. [`track`] updates the owners when an object is
+//! created, updated or patched, [`apply`] when an object is applied, and [`scale`] when the
+//! replicas are changed through the `scale` subresource. The server's own writes (bindings,
+//! evictions, deletion marks) do not change any owner.
 //!
-//! Invariants: tracking never refuses a write; an object that was stored without owners gets some
-//! only when it is applied, or made again. Must not know: how a patch is read.
+//! Invariants: tracking never rejects a write. An object that was stored without owners gets owners
+//! only when it is applied or recreated. Must not know: how a patch is parsed.
 
 pub(super) mod apply;
 mod comparison;
@@ -31,16 +31,17 @@ use crate::validation::metadata::MANAGER_BYTES_MAX;
 /// The manager, subresource and time of a write.
 #[derive(Clone, Debug)]
 pub(crate) struct Author {
-    /// The manager; never empty.
+    /// The name of the field manager, which is never empty.
     manager: String,
-    /// The subresource; empty for the resource itself.
+    /// The subresource of the write. Empty for the main resource.
     door: String,
     /// The time of the write.
     now: String,
 }
 
 impl Author {
-    /// The manager named in the request, else the client program's name.
+    /// Determines the author of a write. The manager is the one named in the request, or else the
+    /// name of the client program.
     pub(crate) fn of(
         context: &RequestContext,
         target: &Target,
@@ -67,7 +68,8 @@ impl Author {
     }
 }
 
-/// `kubectl` of `kubectl/v1.37.0 (linux/amd64)`.
+/// Extracts the program name from a user agent, such as `kubectl` from `kubectl/v1.37.0
+/// (linux/amd64)`.
 fn of_user_agent(text: &str) -> String {
     let program = text.split('/').next().unwrap_or_default();
     let mut name = String::new();
@@ -80,7 +82,8 @@ fn of_user_agent(text: &str) -> String {
     name
 }
 
-/// The fields that a write to a subresource may own: not those copied from the old object.
+/// Returns the mask of the fields that a write to a subresource may own. The mask excludes the
+/// fields that are copied from the old object.
 fn mask(row: &ServedResource, door: &str) -> Option<Mask> {
     if let Some((_, mask)) = row.rule.doors.iter().find(|(name, _)| *name == door) {
         return Some(*mask);

@@ -1,7 +1,7 @@
-//! The owners of an object's fields, read from `managedFields` and written to them.
+//! Reads and writes the owners of an object's fields in `managedFields`.
 //!
-//! Invariants: an owner has one entry, and fields in it; entries are written in one order: those of
-//! appliers first, then by time and name.
+//! Invariants: each owner has exactly one entry, which is not empty. Entries are written in a fixed
+//! order: appliers first, then by time and name.
 
 use schema::Value;
 use schema::apply::{Changes, FieldSet};
@@ -10,42 +10,42 @@ use serde_json::{Map, json};
 use super::comparison::Comparisons;
 use crate::status::quoted;
 
-/// How many entries of updates an object may have.
+/// The maximum number of `Update` entries in an object's `managedFields`.
 const UPDATERS_MAX: usize = 10;
-/// The manager into which the oldest updaters are merged.
+/// The manager name under which the oldest `Update` entries are merged.
 const ANCIENT: &str = "ancient-changes";
 
-/// A field manager.
+/// The identity of a field manager in `managedFields`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct FieldOwner {
     pub(crate) manager: String,
-    /// Whether by applying, not by updates.
+    /// Whether the operation is `Apply` rather than `Update`.
     pub(crate) applies: bool,
     pub(crate) api_version: String,
-    /// The subresource; empty for the resource itself.
+    /// The subresource that the manager wrote through. Empty for the main resource.
     pub(crate) door: String,
 }
 
 impl FieldOwner {
-    /// Whether both are the same.
+    /// Returns whether both values identify the same owner.
     fn is(&self, other: &FieldOwner) -> bool {
         self.identity() == other.identity()
     }
 
-    /// The key of an owner. An applier has the same key in every version.
+    /// Returns the key that identifies an owner. An applier has the same key in every version.
     fn identity(&self) -> (&str, bool, &str, &str) {
         let version = if self.applies { "" } else { self.api_version.as_str() };
         (&self.manager, self.applies, &self.door, version)
     }
 
-    /// Compat: conflicts are sorted by the JSON text of their owners, where a subresource comes
-    /// before none.
+    /// Returns the sort key for conflicts. Compat: conflicts are sorted by the JSON text of their
+    /// owners, so an owner with a subresource comes before one without.
     pub(super) fn conflict_order(&self) -> impl Ord + '_ {
         let (manager, applies, subresource, version) = self.identity();
         (manager, !applies, version, subresource.is_empty(), subresource)
     }
 
-    /// As a refusal names them.
+    /// Formats the owner for a conflict message.
     pub(super) fn said(&self) -> String {
         let mut text = quoted(&self.manager);
         if !self.door.is_empty() {
@@ -58,12 +58,12 @@ impl FieldOwner {
     }
 }
 
-/// The fields of one owner.
+/// One entry of `managedFields`: an owner and its fields.
 #[derive(Clone, Debug)]
 pub(super) struct Ownership {
     pub(super) owner: FieldOwner,
     pub(super) fields: FieldSet,
-    /// When the fields changed last; some have no time.
+    /// The time at which the owner last changed its fields. Some entries have no time.
     pub(super) time: Option<String>,
 }
 
@@ -72,7 +72,7 @@ pub(super) struct Ownership {
 pub(super) struct Owners(Vec<Ownership>);
 
 impl Owners {
-    /// Reads the owners of a stored object, skipping invalid entries.
+    /// Parses the `managedFields` of a stored object, skipping invalid entries.
     pub(super) fn of_stored(list: Value) -> Self {
         let Value::Array(list) = list else { return Self::default() };
         let read = |mut entry: Value| {
@@ -83,7 +83,7 @@ impl Owners {
         Self::once_each(list.into_iter().map(read).collect())
     }
 
-    /// Of an object that has some.
+    /// Returns the owners in an object's `managedFields`.
     pub(super) fn of(object: &Value) -> Self {
         Self::of_stored(object["metadata"]["managedFields"].clone())
     }
@@ -105,7 +105,7 @@ impl Owners {
         entries.collect::<Option<_>>().map(Self::once_each)
     }
 
-    /// Of an owner with several entries the last counts.
+    /// Removes duplicate entries. If an owner has several entries, the last entry wins.
     fn once_each(mut entries: Vec<Ownership>) -> Self {
         entries.reverse();
         entries.sort_by(|a, b| a.owner.identity().cmp(&b.owner.identity()));
@@ -113,7 +113,7 @@ impl Owners {
         Self(entries)
     }
 
-    /// The value of `managedFields`; null if no field has an owner.
+    /// Serializes the owners as `managedFields`. Returns null if no field has an owner.
     pub(super) fn into_value(mut self) -> Value {
         if self.0.is_empty() {
             return Value::Null;
@@ -134,12 +134,12 @@ impl Owners {
         self.0.iter_mut()
     }
 
-    /// What an owner has.
+    /// Returns the entry of an owner.
     pub(super) fn get(&self, owner: &FieldOwner) -> Option<&Ownership> {
         self.0.iter().find(|it| it.owner.is(owner))
     }
 
-    /// Gives an owner these fields instead of what they had.
+    /// Adds an owner's entry, replacing any existing entry of that owner.
     pub(super) fn put(&mut self, ownership: Ownership) {
         match self.0.iter_mut().find(|it| it.owner.is(&ownership.owner)) {
             Some(there) => *there = ownership,
@@ -147,23 +147,23 @@ impl Owners {
         }
     }
 
-    /// Adds an entry as it is, also of an owner that has one.
+    /// Appends an entry, even if its owner already has one.
     pub(super) fn push(&mut self, ownership: Ownership) {
         self.0.push(ownership);
     }
 
-    /// Takes an owner out.
+    /// Removes and returns the entry of an owner.
     pub(super) fn remove(&mut self, owner: &FieldOwner) -> Option<Ownership> {
         let at = self.0.iter().position(|it| it.owner.is(owner))?;
         Some(self.0.remove(at))
     }
 
-    /// Drops owners without fields, and those of a version that is no longer served.
+    /// Drops owners that have no fields or whose API version is not served.
     pub(super) fn drop_bare(&mut self, comparisons: &Comparisons) {
         self.0.retain(|it| !it.fields.is_empty() && comparisons.knows(&it.owner.api_version));
     }
 
-    /// What others own of the fields that changed.
+    /// Returns the changed fields that belong to owners other than `except`, grouped by owner.
     pub(super) fn conflicts(
         &self,
         except: &FieldOwner,
@@ -194,7 +194,8 @@ impl Owners {
         self.drop_bare(comparisons);
     }
 
-    /// Joins the oldest entries of updates, version by version, until there are few enough.
+    /// Merges the oldest `Update` entries of each API version until the number of entries is within
+    /// the limit.
     pub(super) fn join_oldest(&mut self) {
         let count = self.0.iter().filter(|it| !it.owner.applies).count();
         let mut surplus = count.saturating_sub(UPDATERS_MAX);
@@ -225,9 +226,9 @@ impl Owners {
     }
 }
 
-/// What entries are ordered by.
+/// Returns the sort key of an entry.
 fn key(it: &Ownership) -> (bool, &str, &str, &str, &str) {
-    // Those without a time are from the beginning of all times.
+    // Entries without a time sort as the Unix epoch.
     let time = it.time.as_deref().unwrap_or("1970-01-01T00:00:00Z");
     let FieldOwner { manager, applies, api_version, door } = &it.owner;
     (!applies, time, manager, api_version, door)

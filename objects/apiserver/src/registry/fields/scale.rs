@@ -1,8 +1,9 @@
-//! Owners of `spec.replicas` seen through the subresource `scale`, and back.
+//! Maps the owners of `spec.replicas` to the `scale` subresource and back.
 //!
-//! A scale is an object of its own version with one field that its resource has, too. Its owners
-//! are those of that field. Compat: on the way back an updater through the scale loses the time of
-//! its entry, and one that owned the field in the resource is written apart from its other fields.
+//! A `Scale` is an object with its own API version that shares one field with its parent resource,
+//! so the owners of a `Scale` are the owners of that field. Compat: when the owners are mapped
+//! back, a manager that updated the `Scale` loses the time of its entry. A manager that owned the
+//! field in the parent resource gets an entry for it that is separate from its other fields.
 
 use std::sync::Arc;
 
@@ -21,12 +22,14 @@ use crate::status::Status;
 
 const REPLICAS: &[&str] = &["spec", "replicas"];
 
-/// The scale of a resource as a resource: its own type in its own version.
+/// Returns a resource description for the `Scale` of the target, with the type and version of
+/// `Scale`.
 pub(crate) fn row(target: &Target) -> Result<Arc<ServedResource>, Status> {
     row_of(target, Some("scale"))
 }
 
-/// What a subresource takes, or a resource that stores nothing, as a resource of its own.
+/// Returns a resource description for the request body of a subresource, or of a resource that
+/// stores nothing.
 pub(crate) fn row_of(
     target: &Target,
     subresource: Option<&str>,
@@ -58,7 +61,7 @@ pub(crate) fn row_of(
     }))
 }
 
-/// The owners of the scale of an object.
+/// Returns the `managedFields` for the `Scale` of an object.
 pub(crate) fn of_object(
     registry: &Registry,
     row: &ServedResource,
@@ -80,7 +83,7 @@ pub(crate) fn of_object(
     owners.into_value()
 }
 
-/// The owners of an object whose scale has these owners now.
+/// Returns the `managedFields` of an object after merging in the owners of its updated `Scale`.
 pub(crate) fn to_object(
     registry: &Registry,
     row: &ServedResource,
@@ -111,7 +114,7 @@ pub(crate) fn to_object(
     owners.into_value()
 }
 
-/// The field of the replicas in an owner's version, if the owner has it.
+/// Returns the replicas field in the owner's API version, if that owner owns the field.
 fn owned_replicas(
     registry: &Registry,
     row: &ServedResource,

@@ -1,8 +1,9 @@
-//! Times of owners: they are no change by themselves.
+//! Ensures that new timestamps in `managedFields` do not count as a change by themselves.
 
 use schema::Value;
 
-/// Restores the owners' old timestamps if nothing else changed, so that the write is a no-op.
+/// Restores the old `managedFields` timestamps if nothing else changed, so that the write is a
+/// no-op.
 pub(crate) fn keep_times(new: &mut Value, old: &Value) {
     let (now, before) = (&new["metadata"]["managedFields"], &old["metadata"]["managedFields"]);
     if now == before || !differ_in_times(now, before) || !are_equal_apart(new, old) {
@@ -17,7 +18,7 @@ fn differ_in_times(now: &Value, before: &Value) -> bool {
     now.len() == before.len() && now.iter().zip(before).all(same)
 }
 
-/// Whether two objects are equal except for their owners.
+/// Returns whether two objects are equal except for `managedFields`.
 fn are_equal_apart(new: &Value, old: &Value) -> bool {
     equal_without(new, old, "metadata")
         && equal_without(&new["metadata"], &old["metadata"], "managedFields")

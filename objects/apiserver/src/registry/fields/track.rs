@@ -1,4 +1,5 @@
-//! Tracks owners on create, update and patch: the writer owns exactly the fields that it changes.
+//! Tracks field owners on create, update and patch. The writer becomes the owner of exactly the
+//! fields that it changes.
 
 use std::sync::LazyLock;
 
@@ -15,7 +16,7 @@ use crate::registry::request::{RequestContext, Target};
 use crate::registry::served_resource::ServedResource;
 use crate::registry::serving::Registry;
 
-/// Fields that never have an owner.
+/// The fields that never have an owner.
 static UNOWNED_FIELDS: LazyLock<FieldSet> = LazyLock::new(|| {
     let of_metadata = [
         "name",
@@ -38,8 +39,8 @@ static UNOWNED_FIELDS: LazyLock<FieldSet> = LazyLock::new(|| {
     fields
 });
 
-/// Writes an empty list of owners as one empty owner, which means the same and is still there when
-/// the object was read by its type: all are forgotten.
+/// Rewrites an empty `managedFields` list as a list with one empty entry. Both forms request a
+/// reset of all owners, but only the second form survives typed decoding.
 pub(crate) fn mark_reset(object: &mut Value) {
     let list = object.get_mut("metadata").and_then(|metadata| metadata.get_mut("managedFields"));
     if let Some(Value::Array(list)) = list
@@ -63,7 +64,8 @@ impl Registry {
         if !row.has_converter() {
             return self.track(row, &author, None, new);
         }
-        // The object may come with owners in other versions, from a backup for example.
+        // The object may arrive with owners in other API versions, for example when it is restored
+        // from a backup.
         let sent = new.clone();
         let track = || {
             new.clone_from(&sent);
@@ -72,8 +74,8 @@ impl Registry {
         row.with_conversions(track).await;
     }
 
-    /// Writes into an object who owns its fields after a write: `new` replaces `old`, or is
-    /// created. Both are in the stored version.
+    /// Updates the `managedFields` of `new`, which either replaces `old` or is being created. Both
+    /// objects are in the stored version.
     pub(crate) fn track(
         &self,
         row: &ServedResource,
@@ -84,7 +86,7 @@ impl Registry {
         let given = object::metadata_mut(new).remove("managedFields").unwrap_or_default();
         let known = old.map_or(&Value::Null, |old| &old["metadata"]["managedFields"]);
         let owners = claimed(&author.door, given, known);
-        // Compat: ownership is unknown for an object that has no owners.
+        // Compat: ownership is not tracked for an existing object that has no owners.
         if owners.is_empty() && old.is_some() {
             return;
         }
@@ -92,7 +94,7 @@ impl Registry {
         object::set(new, "managedFields", list);
     }
 
-    /// The owners after a write; none if the objects cannot be compared.
+    /// Returns the `managedFields` after a write, or `None` if the objects cannot be compared.
     pub(super) fn tracked(
         &self,
         row: &ServedResource,
@@ -108,7 +110,8 @@ impl Registry {
         Some(owners.into_value())
     }
 
-    /// Owners of parts of what is one value now own all of it.
+    /// Adapts the owners to the current schema: an owner of part of a field that has become atomic
+    /// owns the whole field.
     pub(super) fn settle_owners(&self, row: &ServedResource, owners: &mut Owners) {
         for it in owners.iter_mut() {
             let Some(row) = self.in_version(row, &it.owner.api_version) else { continue };
@@ -120,7 +123,8 @@ impl Registry {
     }
 }
 
-/// The owners from which a write begins: those that the client sent, if they are some.
+/// Returns the owners that a write starts from: the `managedFields` that the client sent if they
+/// are usable, or else the stored `managedFields`.
 fn claimed(door: &str, given: Value, known: &Value) -> Owners {
     if given == *known {
         return Owners::of_stored(given);
@@ -137,7 +141,7 @@ fn claimed(door: &str, given: Value, known: &Value) -> Owners {
     }
 }
 
-/// An updater takes the fields that it changes from all other owners.
+/// Transfers the fields that an update changes from all other owners to the updater.
 fn update(owners: &mut Owners, owner: FieldOwner, now: &str, comparisons: Comparisons) {
     owners.give_up(None, &comparisons);
     let Some(changes) = comparisons.into_version(&owner.api_version) else { return };
@@ -158,7 +162,8 @@ pub(super) fn remove_unowned(fields: &mut FieldSet) {
     fields.take(&UNOWNED_FIELDS);
 }
 
-/// The owners for an object that has none: a placeholder owns all its existing fields.
+/// Returns the initial owners for an object that has none: the manager `before-first-apply` owns
+/// all existing fields.
 pub(super) fn stand_in(
     registry: &Registry,
     row: &ServedResource,

@@ -1,4 +1,4 @@
-//! Admission plugins that give objects what other objects say, or refuse them for it.
+//! Tests of admission plugins that mutate or reject objects based on other objects.
 
 use super::*;
 
@@ -24,7 +24,7 @@ async fn a_claim_without_a_class_gets_the_newest_default() {
     api.create(classes, class("new", false)).await.expect("created");
     let made = api.create("persistentvolumeclaims", plain_claim("a")).await.expect("created");
     assert_eq!(made["spec"]["storageClassName"], "new");
-    // Who asks for no class at all gets none.
+    // A claim that explicitly requests no storage class does not get the default.
     let mut none = plain_claim("b");
     none["spec"]["storageClassName"] = json!("");
     let made = api.create("persistentvolumeclaims", none).await.expect("created");
@@ -107,7 +107,7 @@ async fn a_pod_learns_the_zone_of_its_node_and_does_not_outgrow_it() {
     api.create("nodes", node).await.expect("created");
     let has = json!({"status": {"allocatable": {"cpu": "2", "memory": "1Gi"}}});
     api.merge("nodes n status", has).await.expect("it says what it has");
-    // A list that is not older than this moment waits until the cache has the node.
+    // A consistent list waits until the cache has the node.
     api.names("nodes", ListOptions::default()).await.expect("a list");
     let mut object = pod("p");
     object["spec"]["containers"][0]["resources"] = json!({"requests": {"cpu": "1"}});

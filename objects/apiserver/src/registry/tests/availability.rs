@@ -1,4 +1,4 @@
-//! What APIServices say of those who serve other groups.
+//! Tests of the `Available` condition of APIServices.
 
 use std::time::Duration;
 
@@ -8,7 +8,7 @@ use crate::resources::apiregistration::extensions;
 
 const PATH: &str = "apiregistration.k8s.io/v1/apiservices";
 
-/// Waits until the condition of the one APIService has a reason.
+/// Waits until the condition of the only APIService has the reason `wanted`.
 async fn reason(api: &Api, wanted: &str) {
     let target = api.target(PATH);
     let watching = api.registry.watch(&api.context, &target, &ListOptions::default()).await;

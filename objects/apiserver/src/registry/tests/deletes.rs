@@ -1,4 +1,5 @@
-//! Deletion: reports, preconditions, finalizers, propagation, grace, collections, namespaces.
+//! Tests of deletion: responses, preconditions, finalizers, propagation, grace periods, collections
+//! and namespaces.
 
 use futures::FutureExt as _;
 
@@ -150,7 +151,8 @@ async fn a_forced_deletion_succeeds_if_the_kubelet_removes_the_marked_pod_first(
         let (api, kubelet) = (Api::on(storage.clone(), 1), Api::on(storage, 2));
         api.create("namespaces", named("default")).await.unwrap();
         let first = scheduled(&api, "p").await;
-        // This storage yields before each write, so the deletion stops between mark and removal.
+        // This storage yields before each write, so the deletion pauses between marking and
+        // removing the pod.
         let mut deletion = Box::pin(api.delete("pods p", force()));
         while kubelet.get("pods p").await.unwrap()["metadata"]["deletionTimestamp"].is_null() {
             assert!(deletion.as_mut().now_or_never().is_none());

@@ -1,4 +1,5 @@
-//! The endpoints of the service `kubernetes`: the API servers of a store.
+//! Tests of the endpoints of the `kubernetes` Service, which list the API servers that share a
+//! store.
 
 use std::time::Duration;
 
@@ -22,7 +23,7 @@ async fn the_endpoints_name_every_server_that_said_lately_that_it_lives() {
     announce(&api.registry, own, 6443).await.expect("announced");
     assert_eq!(ips(&api).await, ["192.0.2.7"]);
 
-    // A real API server on the same store, which dies.
+    // Simulate a kube-apiserver that uses the same store and then dies, so its lease expires.
     let (key, value) = ("/masterleases/192.0.2.9", "{}".into());
     storage.create(key, value, Some(Duration::from_millis(300))).await.expect("it is written");
     announce(&api.registry, own, 6443).await.expect("announced");
@@ -77,7 +78,7 @@ async fn a_service_is_reached_by_an_address_that_is_ready() {
     });
     let slices = "discovery.k8s.io/endpointslices";
     api.create(slices, slice).await.expect("created");
-    // A consistent list waits until the cache has it.
+    // A consistent list waits until the cache contains the EndpointSlice.
     api.names(slices, ListOptions::default()).await.expect("a list");
     assert_eq!(reach("hook", 443).await, Ok("192.0.2.2:8443".to_owned()));
 }

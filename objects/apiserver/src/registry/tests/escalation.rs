@@ -20,7 +20,8 @@ fn binding(kind: &str, role: &str, user: &str) -> Value {
     })
 }
 
-/// An API whose further requests come from a user who may read pods in the namespace `default`.
+/// Returns an API whose later requests come from ann, a user who may read pods in the namespace
+/// `default`.
 async fn with_ann() -> Api {
     let mut api = Api::new().await;
     let path = |plural: &str| format!("{RBAC}/{plural}");
@@ -50,7 +51,7 @@ async fn a_role_gives_no_more_than_its_maker_has() {
          is attempting to grant RBAC permissions not currently held:\n\
          {APIGroups:[\"\"], Resources:[\"pods\"], Verbs:[\"delete\" \"watch\"]}"
     );
-    // What is hers in one namespace is not hers everywhere.
+    // Permissions in one namespace do not allow her to grant them cluster-wide.
     let everywhere = api.create(&format!("{RBAC}/clusterroles"), role("x", "pods", &["get"])).await;
     assert_eq!(everywhere.expect_err("ann has it in one namespace").code, 403);
 }
@@ -98,6 +99,7 @@ async fn an_update_that_makes_an_object_needs_the_right_to_create_it() {
     let why =
         "leases.coordination.k8s.io \"two\" is forbidden: alwaysdeny: Everything is forbidden.";
     assert_eq!((refusal.code, refusal.message.as_str()), (403, why));
-    // What is there was let through at the door already.
+    // An update of an existing object needs no further check, because the HTTP handler has already
+    // authorized it.
     api.update(&one, there).await.expect("it is there");
 }

@@ -1,13 +1,13 @@
-//! Pods and claims in a namespace with LimitRanges.
+//! Tests of pods and PersistentVolumeClaims in a namespace that has LimitRanges.
 
 use super::*;
 
-/// A registry with a LimitRange that its cache has.
+/// Returns an API with a LimitRange that is already in the registry's cache.
 async fn limited(limits: Value) -> Api {
     let api = Api::new().await;
     let range = json!({"metadata": {"name": "limits"}, "spec": {"limits": limits}});
     api.create("limitranges", range).await.expect("it is created");
-    // A list that is not older than this moment waits until the cache has it.
+    // A consistent list waits until the cache contains the LimitRange.
     api.names("limitranges", ListOptions::default()).await.expect("a list");
     api
 }

@@ -1,5 +1,6 @@
-//! Tests of the verbs over the storage in memory, in process: several rows, and several registries
-//! on one storage. The words are those that kube-apiserver 1.37.0 answered to the same requests.
+//! In-process tests of the registry's verbs on in-memory storage, with several resources and with
+//! several registries that share one storage. The expected messages are those that kube-apiserver
+//! 1.37.0 returned for the same requests.
 
 mod admission;
 mod availability;
@@ -46,7 +47,7 @@ impl Clock for ManualClock {
     }
 }
 
-/// Numbers that look random and are the same in every run.
+/// A source of pseudo-random numbers that yields the same sequence in every run.
 struct RepeatableEntropy(AtomicU64);
 
 impl Entropy for RepeatableEntropy {
@@ -58,7 +59,7 @@ impl Entropy for RepeatableEntropy {
     }
 }
 
-/// A registry and who asks.
+/// A test client: a registry, its clock, and the context of the requesting user.
 struct Api {
     registry: Arc<Registry>,
     clock: Arc<ManualClock>,
@@ -79,7 +80,7 @@ impl Api {
         let options = RegistryOptions {
             service_cidr: "10.0.0.0/24".to_owned(),
             seams,
-            // No controller makes accounts here.
+            // No controller creates service accounts in these tests.
             plugins_off: vec!["ServiceAccount".to_owned()],
             plugins: crate::resources::admission::plugins(&[], &Default::default()),
             ..RegistryOptions::default()
@@ -90,14 +91,14 @@ impl Api {
         api
     }
 
-    /// With the namespace `default`.
+    /// Creates an API on in-memory storage, with the namespace `default`.
     async fn new() -> Self {
         let api = Self::on(Arc::new(MemoryStorage::new()), 1);
         api.create("namespaces", named("default")).await.expect("the namespace is created");
         api
     }
 
-    /// Everything that follows is asked by this user.
+    /// Sends all later requests as `user`.
     fn ask_as(&mut self, user: User) {
         self.context.user = Arc::new(user);
     }
@@ -106,7 +107,7 @@ impl Api {
         self.clock.0.fetch_add(seconds, Ordering::SeqCst);
     }
 
-    /// The row of `plural`, `group/plural` or `group/version/plural`.
+    /// Returns the served resource for `plural`, `group/plural` or `group/version/plural`.
     fn row(&self, path: &str) -> Arc<ServedResource> {
         let parts: Vec<&str> = path.split('/').collect();
         let (group, version, plural) = match parts.as_slice() {
@@ -118,7 +119,8 @@ impl Api {
         self.registry.resource(group, version, plural).expect("the row is served").clone()
     }
 
-    /// `resource name` or `resource name subresource`, in the namespace `default`.
+    /// Parses `resource name` or `resource name subresource` into a target in the namespace
+    /// `default`.
     fn target(&self, path: &str) -> Target {
         let parts: Vec<&str> = path.split(' ').collect();
         let resource = self.row(parts[0]);

@@ -1,5 +1,6 @@
-//! Kinds that are served by their facts alone: one that Kubernetes does not serve by default
-//! (`docs/how-to/add-a-kind.md`), and one that comes and goes while others are asked for.
+//! Tests of kinds that are served from their schema alone, without kind-specific code: a kind that
+//! Kubernetes does not serve by default (`docs/how-to/add-a-kind.md`), and a kind that is added and
+//! removed while other kinds are being served.
 
 use std::time::Duration;
 
@@ -7,7 +8,7 @@ use schema::facts::{KUBERNETES_1_37, parse, parse_own};
 
 use super::*;
 
-/// What the generator writes for one more line of `served.txt`.
+/// The generator's output for one additional line in `served.txt`.
 const LEASE_CANDIDATES: &str = "resource coordination.k8s.io/v1beta1 leasecandidates \
     leasecandidate LeaseCandidate namespaced \
     verbs=create,delete,deletecollection,get,list,patch,update,watch\n";
@@ -45,7 +46,7 @@ async fn a_kind_that_is_only_facts_is_served_whole() {
     assert_eq!(message(api.get(&one).await).0, 404);
 }
 
-/// A third-party kind; its name in paths is the same as that of a built-in kind.
+/// A third-party kind whose plural name, `events`, is also that of a built-in kind.
 const OWN_EVENTS: &str = "\
 type party/v1.Event com.example.party.v1
 kind party.example.com/v1 Event
@@ -99,7 +100,8 @@ async fn a_kind_comes_and_goes_while_others_are_served() {
     let end = async { while watching.next().await.is_some() {} };
     tokio::time::timeout(Duration::from_secs(30), end).await.expect("the watch ends");
 
-    // What is stored stays, and is there when the kind comes back, perhaps changed.
+    // Stored objects survive the removal of their kind, and are served again when the kind is added
+    // back, possibly with a changed schema.
     api.registry.add(&own_events()).expect("the path is free again");
     assert_eq!(api.get(&one).await.expect("there")["guests"], json!(["ann"]));
 }

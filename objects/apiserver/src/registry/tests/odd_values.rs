@@ -1,8 +1,8 @@
-//! Fields that few people set, with values that are wrong: the words are those of the real server.
+//! Tests of invalid values in rarely used fields. The expected messages are kube-apiserver's.
 
 use super::*;
 
-/// The places and the beginnings of what is said of them.
+/// Tries to create an invalid object, and returns each cause of the rejection as `field: message`.
 async fn refused(api: &Api, path: &str, object: Value) -> Vec<String> {
     let status = api.create(path, object).await.expect_err("it is refused");
     let details = status.details.expect("it has details");
@@ -17,7 +17,7 @@ async fn check(api: &Api, path: &str, object: Value, wanted: &[&str]) {
     assert!(is_said, "{path}: {said:#?} are not {wanted:#?}");
 }
 
-/// A pod with fields of its own and of its container.
+/// Returns a pod with additional fields in its spec and in its container.
 fn pod_with(spec: Value, container: Value) -> Value {
     let mut pod = pod("p");
     for (into, from) in [("/spec", spec), ("/spec/containers/0", container)] {

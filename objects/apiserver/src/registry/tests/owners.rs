@@ -1,6 +1,7 @@
-//! Field owners: which owner has which fields after a write, and how apply uses them. The
-//! comparison suite checks the same requests against kube-apiserver; the tests here need a clock,
-//! or an object of an earlier release.
+//! Tests of managed fields: which field manager owns which fields after a write, and how
+//! server-side apply uses that. The comparison suite checks the same requests against
+//! kube-apiserver. The tests here need a controllable clock or an object stored by an earlier
+//! release.
 
 use bytes::Bytes;
 
@@ -29,7 +30,7 @@ impl Api {
     }
 }
 
-/// Manager, operation and fields of each owner.
+/// Returns the manager, operation and fields of each `managedFields` entry.
 fn owners(object: &Value) -> Vec<(String, String, Value)> {
     let list = object["metadata"]["managedFields"].as_array();
     let text = |value: &Value| value.as_str().unwrap_or_default().to_owned();
@@ -90,7 +91,8 @@ async fn a_conflict_changes_nothing_and_force_takes_the_field() {
     let taken = api.apply("configmaps a", "two", true, cm(json!({"a": "2"}))).await;
     let taken = taken.expect("it is forced");
     assert_eq!(taken["data"], json!({"a": "2", "b": "1"}));
-    // An applier that omits a field gives it up; this one has no other owner.
+    // A manager that omits a field from an apply gives up ownership. This field has no other owner,
+    // so it is removed.
     let left = api.apply("configmaps a", "one", false, cm(json!({}))).await.expect("no conflict");
     assert_eq!(left["data"], json!({"a": "2"}));
 }

@@ -1,26 +1,26 @@
-//! Pods keep to the standard that the labels of their namespace name.
+//! Tests that pods must meet the Pod Security Standard set by the labels of their namespace.
 
 use super::*;
 
-/// An API whose namespace `default` has these labels.
+/// Returns an API whose namespace `default` has the given labels.
 async fn labelled(labels: Value) -> Api {
     let api = Api::new().await;
     label(&api, labels).await.expect("labelled");
     api
 }
 
-/// Changes the labels of the namespace; gives the warnings.
+/// Patches the labels of the namespace `default` and returns the warnings.
 async fn label(api: &Api, labels: Value) -> Result<Vec<String>, Status> {
     let patch = json!({"metadata": {"labels": labels}}).to_string();
     let (target, options) = (api.target("namespaces default"), PatchOptions::default());
     let (context, kind) = (&api.context, PatchKind::Merge);
     let patched = api.registry.patch(context, &target, kind, patch.as_bytes(), &options).await?;
-    // A list that is not older than this moment waits until the cache has the labels.
+    // A consistent list waits until the cache contains the new labels.
     api.names("namespaces", ListOptions::default()).await?;
     Ok(patched.warnings)
 }
 
-/// Creates an object; gives the warnings.
+/// Creates an object and returns the warnings.
 async fn warned(api: &Api, path: &str, object: Value) -> Result<Vec<String>, Status> {
     let target = api.target(path);
     let input = api.input(&target, object);
@@ -44,7 +44,7 @@ async fn a_pod_that_violates_what_is_enforced_is_refused() {
     let words =
         format!("pods \"p\" is forbidden: violates PodSecurity \"baseline:latest\": {ON_HOST}");
     assert_eq!(message(refused), (403, words));
-    // A change of its image is judged again, a label is not.
+    // The pod is evaluated again when its image changes, but not when a label changes.
     api.merge("pods plain", json!({"metadata": {"labels": {"a": "b"}}})).await.expect("labelled");
     label(&api, json!({"pod-security.kubernetes.io/enforce": "restricted"})).await.expect("set");
     api.merge("pods plain", json!({"metadata": {"labels": {"a": "c"}}})).await.expect("labelled");

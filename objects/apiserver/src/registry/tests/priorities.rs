@@ -1,4 +1,4 @@
-//! Pods and their PriorityClasses.
+//! Tests of how pods get their priority from PriorityClasses.
 
 use super::*;
 
@@ -46,7 +46,7 @@ async fn one_class_is_that_of_all_pods_that_name_none() {
     let api = Api::new().await;
     let classes = "scheduling.k8s.io/priorityclasses";
     api.create(classes, class("usual", 7, true)).await.expect("it is created");
-    // A list that is not older than this moment waits until the cache has the class.
+    // A consistent list waits until the cache contains the PriorityClass.
     api.names(classes, ListOptions::default()).await.expect("a list");
     let made = api.create("pods", pod("plain")).await.expect("it is created");
     let said = (&made["spec"]["priority"], &made["spec"]["priorityClassName"]);

@@ -1,4 +1,4 @@
-//! What is created and changed in a namespace with ResourceQuotas.
+//! Tests of creates and updates in a namespace that has ResourceQuotas.
 
 use futures::future::join_all;
 
@@ -15,7 +15,7 @@ fn servers<const N: usize>() -> [Api; N] {
     })
 }
 
-/// One server, with a quota whose use was counted.
+/// Returns a single API server with a quota whose usage has been initialized.
 async fn limited(hard: Value) -> Api {
     let [api] = servers();
     api.create("namespaces", named("default")).await.expect("the namespace is created");
@@ -23,7 +23,8 @@ async fn limited(hard: Value) -> Api {
     api
 }
 
-/// Makes a quota, as its author and the controller do, that the cache has then.
+/// Creates a quota, initializes its status as the quota controller would, and waits until the cache
+/// contains it.
 async fn quota(api: &Api, name: &str, hard: Value) {
     let quota = json!({"metadata": {"name": name}, "spec": {"hard": hard}});
     api.create(QUOTAS, quota).await.expect("it is created");
@@ -98,7 +99,7 @@ async fn what_a_failed_write_was_charged_is_given_back() {
     api.create("configmaps", named("a")).await.expect("it is created");
     api.create("configmaps", named("a")).await.expect_err("it is there");
     assert_eq!(used(&api, "q").await, json!({"count/configmaps": "1"}));
-    // What one quota allows and another does not is charged to none.
+    // A write that one quota allows and another rejects is charged to neither.
     quota(&api, "a-wide-one", json!({"configmaps": "5"})).await;
     quota(&api, "z-full-one", json!({"configmaps": "0"})).await;
     let (_, words) = message(api.create("configmaps", named("b")).await);

@@ -1,4 +1,5 @@
-//! What the rows say: where objects are kept, what versions they have, what options are refused.
+//! Tests of the served resources: their storage keys, their versions, and the request options that
+//! are rejected.
 
 use super::*;
 

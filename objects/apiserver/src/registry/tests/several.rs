@@ -1,4 +1,4 @@
-//! Three registries on one storage are one API.
+//! Tests that three registries on one storage behave as a single API.
 
 use std::collections::BTreeSet;
 
@@ -12,7 +12,7 @@ async fn three() -> Vec<Arc<Api>> {
     apis
 }
 
-/// Runs `f` on every registry at the same time, so many times each.
+/// Runs `f` concurrently on every registry, `times` times on each.
 async fn everywhere<F, Fut>(apis: &[Arc<Api>], times: usize, f: F) -> Vec<Value>
 where
     F: Fn(Arc<Api>, usize) -> Fut,
@@ -109,7 +109,7 @@ async fn a_write_on_one_is_read_and_overwritten_on_another() {
         assert_eq!(apis[1].get(&path).await.expect("it is read elsewhere"), made);
         let patch = json!({"data": {"x": "y"}});
         let patched = apis[2].merge(&path, patch).await.expect("it is patched elsewhere");
-        // A PUT with the newest revision must not be refused by a cache that is behind.
+        // A PUT with the latest revision must not be rejected because of a stale cache.
         let mut object = patched.clone();
         object["data"] = json!({"x": "z"});
         let put = apis[0].update(&path, object).await.expect("the revision is the newest");

@@ -1,4 +1,4 @@
-//! Certificates are approved and signed by those who have the right to it, for each signer.
+//! Tests that approving or signing a CertificateSigningRequest requires permission for its signer.
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
@@ -8,7 +8,7 @@ use super::*;
 
 const REQUESTS: &str = "certificates.k8s.io/certificatesigningrequests";
 
-/// A request for a certificate with which joe is a client.
+/// Returns a CertificateSigningRequest for a client certificate for joe.
 fn request() -> Value {
     let key = rcgen::KeyPair::generate().expect("made");
     let params = rcgen::CertificateParams::new(Vec::new()).expect("no names");
@@ -40,7 +40,7 @@ async fn who_approves_needs_a_right_to_the_signer() {
     api.ask_as(User::named("root", MASTERS));
     let approved = api.update(&approval, made).await.expect("a master may do everything");
     assert_eq!(approved["status"]["conditions"][0]["type"], "Approved");
-    // Only who signs may say that it failed.
+    // Only a user with permission to sign may add the `Failed` condition.
     api.ask_as(User::named("ann", "staff"));
     let failed = json!({"status": {"conditions": [
         {"type": "Approved", "status": "True", "reason": "x"},

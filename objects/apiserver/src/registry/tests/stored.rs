@@ -1,4 +1,4 @@
-//! Objects that an older Kubernetes stored.
+//! Tests of objects that were stored by an older Kubernetes version.
 
 use super::*;
 

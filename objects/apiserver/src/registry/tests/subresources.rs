@@ -1,4 +1,5 @@
-//! Scale, binding, eviction, addresses.
+//! Tests of the scale, binding and eviction subresources, and of the allocation of cluster IPs and
+//! node ports.
 
 use super::*;
 

@@ -1,5 +1,5 @@
-//! Writes whose outcome the storage does not know: they are reported as successful if they were
-//! applied, and are never applied twice.
+//! Tests of writes whose outcome is unknown because the storage response was lost. Such a write is
+//! reported as successful if it was applied, and is never applied twice.
 
 use super::*;
 use crate::storage::testing::{Breakable, LostWrite};

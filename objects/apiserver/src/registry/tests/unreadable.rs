@@ -1,4 +1,4 @@
-//! Stored values that cannot be decrypted or decoded.
+//! Tests of stored values that cannot be decrypted or decoded.
 
 use std::time::Duration;
 
@@ -31,7 +31,7 @@ async fn names(api: &Api) -> Result<Vec<String>, Status> {
     api.names("configmaps", ListOptions::default()).await
 }
 
-/// Opens a watch of ConfigMaps that begins now.
+/// Opens a watch on ConfigMaps that starts at the current revision.
 async fn watch(api: &Api) -> Watcher {
     let options = ListOptions { send_initial_events: Some(false), ..ListOptions::default() };
     api.registry.watch(&api.context, &api.target("configmaps"), &options).await.expect("opened")
@@ -115,7 +115,8 @@ fn keys(names: &[&str]) -> EncryptionConfiguration {
     EncryptionConfiguration::parse(&file.to_string()).expect("valid")
 }
 
-/// Returns a server with the key `new`, on a store in which so many objects need the key `old`.
+/// Returns a server that has only the encryption key `new`, on a store with `count` objects
+/// encrypted with the key `old`.
 async fn without_key_for(count: usize) -> (Api, EncryptedStorage) {
     let memory: Arc<dyn Storage> = Arc::new(MemoryStorage::new());
     let with =

@@ -1,4 +1,4 @@
-//! Create, update, patch, and what they leave alone.
+//! Tests of create, update and patch, including the fields that these verbs must leave unchanged.
 
 use super::*;
 use crate::status::Reason;

@@ -1,4 +1,4 @@
-//! Metrics of policies. Compat: names, labels and buckets are kube-apiserver's.
+//! Metrics of admission policies. Compat: the names, labels and buckets are kube-apiserver's.
 
 use std::time::Duration;
 
@@ -10,7 +10,7 @@ use crate::resources::admission_request::SERIES_MAX;
 
 const BUCKETS_SECONDS: [f64; 5] = [0.000_000_5, 0.001, 0.01, 0.1, 1.0];
 
-/// The counters of one plugin.
+/// The metrics of one admission policy plugin.
 #[derive(Debug)]
 pub(super) struct PolicyMetrics<const N: usize> {
     checks: Family<IntCounter, N>,

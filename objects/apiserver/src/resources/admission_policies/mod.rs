@@ -1,12 +1,12 @@
-//! The admission plugins MutatingAdmissionPolicy and ValidatingAdmissionPolicy: expressions in CEL
-//! change what is written, or refuse it.
+//! The admission plugins MutatingAdmissionPolicy and ValidatingAdmissionPolicy, which use CEL
+//! expressions to mutate or reject writes.
 //!
-//! `policy` reads policies and bindings, `selection` finds those that apply to a request,
-//! `parameters` their parameters. `validation` evaluates a validating policy and `validating` acts
-//! on its result; `patch` and `mutating` do the same for a mutating one.
+//! `policy` parses policies and bindings, `selection` finds the policies that apply to a request,
+//! and `parameters` looks up their parameters. `validation` evaluates a validating policy and
+//! `validating` enforces the result. `patch` and `mutating` do the same for a mutating policy.
 //!
-//! Invariants: no policy applies to policies or bindings, so that a broken one can be removed; a
-//! policy without a binding does nothing. Order: by the names of policies, then of bindings.
+//! Invariants: policies never apply to policies or bindings, so that a broken policy can always be
+//! removed. A policy without a binding has no effect. Order: by policy name, then by binding name.
 
 mod metrics;
 mod mutating;
@@ -20,8 +20,8 @@ mod validation;
 pub(super) use mutating::MutatingPolicies;
 pub(super) use validating::ValidatingPolicies;
 
-/// Lets the other requests of this thread run after a costly evaluation, and lets this one time
-/// out.
+/// Yields after an expensive evaluation, so that other requests on this thread can run and the
+/// current request can time out.
 async fn yield_if_slow(began: std::time::Instant) {
     if began.elapsed().as_millis() > 0 {
         tokio::task::yield_now().await;

@@ -1,4 +1,4 @@
-//! The plugin MutatingAdmissionPolicy. Each mutation sees what those before it left.
+//! The MutatingAdmissionPolicy plugin. Each mutation sees the result of the previous mutations.
 
 use std::time::Instant;
 
@@ -16,7 +16,7 @@ use crate::resources::admission_request::AdmissionRequest;
 use crate::resources::admission_request::view::RequestView;
 use crate::status::{Reason, Status, quoted};
 
-/// See the module's page.
+/// The MutatingAdmissionPolicy admission plugin.
 #[derive(Debug)]
 pub(crate) struct MutatingPolicies {
     source: PolicySource,
@@ -55,7 +55,8 @@ impl Plugin for MutatingPolicies {
         for invocation in &invocations {
             round.invoke(invocation, mutation).await?;
         }
-        // Compat: any patch causes a second round, also for the policy that made it.
+        // Compat: any patch triggers a reinvocation round, also for the policy that produced the
+        // patch.
         if round.has_patched && mutation.rounds.number() == 0 {
             mutation.rounds.changed();
         }
@@ -125,7 +126,7 @@ impl PolicyRound<'_> {
         Ok(())
     }
 
-    /// Returns what one mutation makes of the new object.
+    /// Applies one mutation to the new object and returns the result.
     fn patch(
         &self,
         invocation: &Invocation,
@@ -154,7 +155,8 @@ impl PolicyRound<'_> {
     }
 }
 
-/// *Errors*: 403 with the first denial as its message, and all as its causes.
+/// Rejects the request if there are any denials. *Errors*: 403, with the first denial as the
+/// message and all denials as causes.
 fn refuse(request: &AdmissionRequest<'_>, denials: &[PolicyDenial]) -> Result<(), Status> {
     let Some(first) = denials.first() else { return Ok(()) };
     let sentence = |PolicyDenial { policy, binding, message, .. }: &PolicyDenial| match binding {

@@ -1,4 +1,4 @@
-//! Finds the objects that a binding gives its policy as `params`.
+//! Looks up the objects that a binding passes to its admission policy as `params`.
 
 use std::sync::Arc;
 
@@ -41,7 +41,7 @@ pub(crate) enum ParameterError {
 }
 
 impl ParameterKind {
-    /// None for a policy without parameters.
+    /// Reads the `paramKind` of a policy. Returns `None` if the policy has no parameters.
     pub(crate) fn of_policy(policy: &Value) -> Option<Self> {
         let value = policy["spec"].get("paramKind")?;
         let api_version = text(value, "apiVersion");
@@ -50,7 +50,7 @@ impl ParameterKind {
         Some(Self { group, version, kind })
     }
 
-    /// Returns the resource of this kind. *Errors*: none is served.
+    /// Returns the resource that serves this kind. *Errors*: the kind is not served.
     pub(crate) fn resolve(
         &self,
         registry: &Registry,
@@ -69,9 +69,9 @@ impl ParameterKind {
 /// A binding's `paramRef`.
 #[derive(Debug)]
 pub(super) struct ParameterReference {
-    /// Empty for the namespace of the request.
+    /// The namespace of the parameter objects. Empty means the namespace of the request.
     namespace: String,
-    /// Empty where the selector decides.
+    /// The name of the parameter object. Empty if the selector is used instead.
     name: String,
     selector: LabelSelector,
     is_required: bool,
@@ -88,9 +88,11 @@ impl ParameterReference {
         }
     }
 
-    /// Returns the parameters for a request in a namespace, in the version of their row.
+    /// Returns the parameter objects for a request in `request_namespace`, in the API version of
+    /// `row`.
     ///
-    /// *Errors*: the reference does not fit the kind's scope, or required ones are missing.
+    /// *Errors*: the reference does not fit the scope of the kind, or required parameters are
+    /// missing.
     pub(super) async fn find(
         &self,
         registry: &Registry,
@@ -130,7 +132,8 @@ impl ParameterReference {
         namespace: Option<&str>,
     ) -> Result<Vec<Arc<Object>>, CacheError> {
         if !self.name.is_empty() {
-            // One that was just created may not be cached yet.
+            // A parameter object that was just created may not be cached yet, so a cache miss falls
+            // back to a consistent read.
             return Ok(match cache.peek(namespace, &self.name) {
                 Some(object) => vec![object],
                 None => Vec::from_iter(cache.get(namespace, &self.name, None).await?),

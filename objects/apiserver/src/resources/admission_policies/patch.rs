@@ -1,4 +1,5 @@
-//! Applies the value of a mutation to an object.
+//! Applies the result of a mutation expression, a JSON patch or an apply configuration, to an
+//! object.
 
 use schema::apply::{self, Layout, LayoutForm};
 use schema::patch::{self, PatchError};
@@ -7,11 +8,11 @@ use schema::{Value, typed};
 use crate::registry::{ServedResource, Target, strict};
 use crate::status::Status;
 
-/// Why a mutation is not applied.
+/// The reason why a mutation could not be applied.
 pub(super) enum MutationError {
-    /// The failure policy decides.
+    /// An error that is handled according to the policy's `failurePolicy`.
     Policy(String),
-    /// The request fails whatever the failure policy is.
+    /// An error that fails the request regardless of the failure policy.
     Request(Status),
 }
 
@@ -27,7 +28,8 @@ impl From<Status> for MutationError {
     }
 }
 
-/// Applies a JSON patch to an object in the version of a row. A failed `test` leaves it as it is.
+/// Applies a JSON patch to an object in the API version of `row`. If a `test` operation fails,
+/// returns the object unchanged.
 pub(super) fn json_patch(
     target: &Target,
     row: &ServedResource,
@@ -52,7 +54,8 @@ pub(super) fn json_patch(
     Ok(patched)
 }
 
-/// Merges an apply configuration into an object, as server-side apply does but without owners.
+/// Merges an apply configuration into an object as server-side apply does, but without tracking
+/// field ownership.
 pub(super) fn apply_configuration(
     target: &Target,
     row: &ServedResource,
@@ -82,8 +85,8 @@ pub(super) fn apply_configuration(
     Ok(merged)
 }
 
-/// Collects the paths of lists and maps that a merge would replace whole, dropping what the client
-/// sent there. Compat: only fields that the schema names are looked into.
+/// Collects the paths of atomic lists and maps, which a merge would replace entirely, dropping the
+/// values that the client sent. Compat: only fields declared in the schema are searched.
 fn find_atomic(layout: Layout<'_>, value: &Value, path: &str, found: &mut Vec<String>) {
     if (value.is_object() || value.is_array()) && layout.form(value) == LayoutForm::Whole {
         found.push(path.to_owned());

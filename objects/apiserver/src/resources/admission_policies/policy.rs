@@ -1,4 +1,4 @@
-//! Policies and bindings of both kinds, with their expressions compiled.
+//! Validating and mutating admission policies and their bindings, with compiled expressions.
 
 use cel_rules::admission::{AdmissionCompiler, Expression, PolicyVariables, Purpose};
 use schema::Value;
@@ -9,21 +9,23 @@ use crate::resources::admission_request::view::compile_conditions;
 use crate::status::Reason;
 use crate::tables::read::{items, text, texts};
 
-/// A policy. A validating one has no mutations, a mutating one has nothing else.
+/// A compiled admission policy. A validating policy has no mutations, and a mutating policy has no
+/// validations or audit annotations.
 #[derive(Debug)]
 pub(super) struct AdmissionPolicy {
     pub(super) name: String,
     pub(super) filter: RequestFilter,
     pub(super) parameter_kind: Option<ParameterKind>,
-    /// Whether a request passes if the policy cannot be evaluated.
+    /// Whether a request is allowed if the policy cannot be evaluated (`failurePolicy: Ignore`).
     pub(super) ignores_errors: bool,
     pub(super) conditions: Vec<Expression>,
     pub(super) variables: PolicyVariables,
     pub(super) validations: Vec<PolicyValidation>,
-    /// Audit annotations, with their keys.
+    /// The key and value expression of each audit annotation.
     pub(super) annotations: Vec<(String, Expression)>,
     pub(super) mutations: Vec<(Purpose, Expression)>,
-    /// Whether it runs again in the second round of mutations.
+    /// Whether the policy may be reinvoked in the second round of mutations (`reinvocationPolicy:
+    /// IfNeeded`).
     pub(super) wants_again: bool,
 }
 
@@ -32,19 +34,19 @@ pub(super) struct AdmissionPolicy {
 pub(super) struct PolicyValidation {
     pub(super) expression: Expression,
     pub(super) message_expression: Option<Expression>,
-    /// The message where no expression gives one.
+    /// The failure message to use if `messageExpression` is absent or yields no message.
     pub(super) message: String,
     pub(super) reason: Reason,
 }
 
-/// Puts a policy into force.
+/// A binding, which puts an admission policy into effect.
 #[derive(Debug)]
 pub(super) struct PolicyBinding {
     pub(super) name: String,
     pub(super) policy: String,
     pub(super) filter: Option<RequestFilter>,
     pub(super) parameters: Option<ParameterReference>,
-    /// `Deny`, `Warn` and `Audit`.
+    /// The binding's validation actions: any of `Deny`, `Warn` and `Audit`.
     pub(super) actions: Vec<String>,
 }
 

@@ -12,38 +12,38 @@ use crate::resources::admission_request::configured::Configurations;
 use crate::resources::admission_request::{AdmissionRequest, GROUP};
 use crate::status::{Reason, Status};
 
-/// The policies of one kind, and their bindings.
+/// The source of the validating or the mutating admission policies, and of their bindings.
 #[derive(Debug)]
 pub(super) struct PolicySource {
     policies: Configurations<AdmissionPolicy>,
     bindings: Configurations<PolicyBinding>,
 }
 
-/// One evaluation of a policy: for one binding and one parameter.
+/// One evaluation of a policy, for one binding and one parameter object.
 pub(super) struct Invocation {
     pub(super) policy: Arc<AdmissionPolicy>,
     pub(super) binding: Arc<PolicyBinding>,
-    /// The version in which the policy sees the objects.
+    /// The resource in whose API version the policy sees the objects.
     pub(super) row: Arc<ServedResource>,
-    /// Null for none.
+    /// The parameter object, or null if there are no parameters.
     pub(super) params: Value,
 }
 
-/// Why a policy denies a request.
+/// A policy's denial of a request.
 pub(super) struct PolicyDenial {
     pub(super) policy: String,
-    /// None if the policy itself is misconfigured.
+    /// The name of the binding, or `None` if the policy itself is misconfigured.
     pub(super) binding: Option<String>,
     pub(super) message: String,
-    /// None for an error of configuration.
+    /// The status reason, or `None` if the denial is due to a configuration error.
     pub(super) reason: Option<Reason>,
 }
 
-/// What policies have to do with a request.
+/// The policy invocations and the configuration errors that apply to a request.
 #[derive(Default)]
 pub(super) struct PolicySelection {
     pub(super) invocations: Vec<Invocation>,
-    /// Of those that are misconfigured and do not ignore errors.
+    /// The denials from misconfigured policies and bindings whose failure policy is not `Ignore`.
     pub(super) denials: Vec<PolicyDenial>,
 }
 
@@ -55,7 +55,7 @@ impl Invocation {
 }
 
 impl PolicySource {
-    /// By the resources of policies and bindings.
+    /// Creates a source from the plural resource names of the policies and of the bindings.
     pub(super) fn of(policies: &'static str, bindings: &'static str) -> Self {
         Self {
             policies: Configurations::of(policies, AdmissionPolicy::read),
@@ -67,7 +67,8 @@ impl PolicySource {
         self.bindings.may_exist(registry)
     }
 
-    /// *Errors*: the policies are not known yet.
+    /// Selects the policies and bindings that apply to a request. *Errors*: the policies have not
+    /// been loaded yet.
     pub(super) async fn select(
         &self,
         request: &AdmissionRequest<'_>,
@@ -94,7 +95,7 @@ impl PolicySource {
 }
 
 impl PolicySelection {
-    /// Adds the invocations of one policy. *Errors*: it is misconfigured.
+    /// Adds the invocations of one policy. *Errors*: the policy is misconfigured.
     async fn add(
         &mut self,
         request: &AdmissionRequest<'_>,
@@ -134,7 +135,8 @@ impl PolicySelection {
     }
 }
 
-/// One value of `params` for each evaluation; none if the binding does not select the request.
+/// Returns one `params` value for each evaluation of the policy, or an empty list if the binding
+/// does not match the request.
 async fn parameters(
     request: &AdmissionRequest<'_>,
     binding: &PolicyBinding,

@@ -1,4 +1,5 @@
-//! The plugin ValidatingAdmissionPolicy: denies, warns and audits as the bindings say.
+//! The ValidatingAdmissionPolicy plugin, which denies, warns about or audits violations according
+//! to each binding's actions.
 
 use std::collections::BTreeMap;
 use std::collections::btree_map::Entry;
@@ -17,18 +18,19 @@ use crate::resources::admission_request::view::RequestView;
 use crate::resources::admission_request::{AdmissionRequest, bounded_warnings};
 use crate::status::{Reason, Status};
 
-/// The audit annotation that lists violations, and how many it lists.
+/// The key of the audit annotation that lists violations, and the maximum number of violations in
+/// that list.
 const VIOLATIONS: &str = "validation.policy.admission.k8s.io/validation_failure";
 const VIOLATIONS_MAX: usize = 50;
 
-/// See the module's page.
+/// The ValidatingAdmissionPolicy admission plugin.
 #[derive(Debug)]
 pub(crate) struct ValidatingPolicies {
     source: PolicySource,
     metrics: PolicyMetrics<4>,
 }
 
-/// What all policies together do with a request.
+/// The combined denials, warnings and audit annotations of all policies for one request.
 #[derive(Default)]
 struct Enforcement {
     denials: Vec<PolicyDenial>,
@@ -126,7 +128,8 @@ impl ValidatingPolicies {
                     }
                 }
                 Err(_) if policy.ignores_errors => {}
-                // Compat: whatever the binding's actions are.
+                // Compat: a failing audit annotation expression denies the request regardless of
+                // the binding's actions.
                 Err(why) => {
                     count("Deny", &why);
                     enforcement.denials.push(invocation.denial(why, Reason::Invalid));
@@ -157,7 +160,8 @@ impl Enforcement {
         }
     }
 
-    /// Adds the client's warnings and the audit annotations. *Errors*: the first denial.
+    /// Adds the warnings and audit annotations to the request. *Errors*: the first denial, if there
+    /// is any.
     fn finish(self, request: &AdmissionRequest<'_>) -> Result<(), Status> {
         request.context().warnings.add(&bounded_warnings(self.warnings.iter().map(String::as_str)));
         if let Some(annotations) = &request.context().annotations {

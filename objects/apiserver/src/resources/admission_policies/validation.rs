@@ -1,4 +1,4 @@
-//! Evaluates a validating policy once. Must not know: what a binding does with a violation.
+//! Evaluates a validating policy once. Must not know: how a binding enforces a violation.
 
 use cel_rules::admission::{BudgetExceeded, Evaluator, RequestValues};
 use cel_rules::limits::{MESSAGE_BYTES_MAX, OBJECT_COST_MAX};
@@ -7,10 +7,10 @@ use super::policy::{AdmissionPolicy, PolicyValidation};
 use crate::resources::admission_request::view::RequestView;
 use crate::status::Reason;
 
-/// Longer values of audit annotations are cut.
+/// The maximum length of an audit annotation value. Longer values are truncated.
 const ANNOTATION_BYTES_MAX: usize = 10 * 1024;
 
-/// What a policy says of a request.
+/// The result of evaluating a policy against a request.
 #[derive(Default)]
 pub(super) struct PolicyFindings {
     pub(super) violations: Vec<PolicyViolation>,
@@ -20,13 +20,13 @@ pub(super) struct PolicyFindings {
 /// The key of an audit annotation with its value, or with the error of its expression.
 type AuditValue = (String, Result<String, String>);
 
-/// A validation that is false or cannot be evaluated.
+/// A validation that evaluated to false or could not be evaluated.
 pub(super) struct PolicyViolation {
-    /// Its place among the policy's validations.
+    /// The index of the validation in the policy's `validations`.
     pub(super) index: usize,
     pub(super) message: String,
     pub(super) reason: Reason,
-    /// Whether it cannot be evaluated, so that the failure policy decides.
+    /// Whether the validation could not be evaluated, in which case the failure policy applies.
     pub(super) is_error: bool,
 }
 
@@ -66,7 +66,7 @@ fn violations<'a>(
     let mut evaluator = view.evaluator(values, &policy.variables, OBJECT_COST_MAX);
     let results = rules.iter().map(|rule| evaluator.evaluate(&rule.expression));
     let results = results.collect::<Result<Vec<_>, _>>()?;
-    // Compat: the messages of validations that hold are charged to the budget too.
+    // Compat: the message expressions of validations that pass also count against the cost budget.
     let mut evaluator = Evaluator::new(values, &policy.variables, evaluator.budget());
     let messages: Result<Vec<_>, _> =
         rules.iter().map(|rule| message(rule, &mut evaluator)).collect();
@@ -87,7 +87,7 @@ fn violations<'a>(
     Ok(violations)
 }
 
-/// The value of a rule's `messageExpression`, if that is one short line.
+/// Returns the value of a rule's `messageExpression`, if that value is a single short line.
 fn message<'a>(
     rule: &'a PolicyValidation,
     evaluator: &mut Evaluator<'a>,
@@ -99,7 +99,8 @@ fn message<'a>(
     Ok(fits.then(|| text.to_owned()))
 }
 
-/// Compat: they have a budget of their own, and no authorizer.
+/// Evaluates the policy's audit annotations. Compat: their expressions have a separate cost budget
+/// and no authorizer.
 fn annotations<'a>(
     policy: &'a AdmissionPolicy,
     values: RequestValues<'a>,

@@ -1,7 +1,8 @@
-//! The configurations of one kind, read and compiled, in the order of their names.
+//! The webhook configurations, policies or bindings of one kind, parsed, compiled and sorted by
+//! name.
 //!
-//! Invariants: an object is read once for each of its versions; while nothing changes, a request
-//! allocates nothing here.
+//! Invariants: each revision of an object is parsed only once. As long as no configuration changes,
+//! a request allocates nothing in this module.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, OnceLock};
@@ -15,7 +16,7 @@ use crate::registry::{Registry, ServedResource, refusals};
 use crate::status::Status;
 use crate::storage::Revision;
 
-/// See the module's page.
+/// A cache of the compiled admission configurations of one kind.
 #[derive(Debug)]
 pub(crate) struct Configurations<T> {
     plural: &'static str,
@@ -24,7 +25,7 @@ pub(crate) struct Configurations<T> {
     latest: Mutex<Arc<ConfigurationSet<T>>>,
 }
 
-/// The configurations at one moment.
+/// A snapshot of the compiled configurations.
 #[derive(Debug)]
 pub(crate) struct ConfigurationSet<T> {
     version: Option<ContentsVersion>,
@@ -51,12 +52,13 @@ impl<T> Configurations<T> {
         self.row.get_or_init(|| registry.resource(GROUP, "v1", self.plural)).as_deref()
     }
 
-    /// Whether there is one, or that is not known yet.
+    /// Returns whether any configuration exists, or true if that is not known yet.
     pub(crate) fn may_exist(&self, registry: &Registry) -> bool {
         self.row(registry).is_some_and(|row| !registry.cache(row).is_known_empty())
     }
 
-    /// Returns them as the cache has them. *Errors*: the cache is not filled yet.
+    /// Returns the configurations that are currently in the watch cache. *Errors*: the cache has
+    /// not synced yet.
     pub(crate) async fn all(
         &self,
         registry: &Registry,

@@ -1,4 +1,4 @@
-//! Which requests a webhook, a policy or a binding selects.
+//! Matches requests against the rules and selectors of a webhook, a policy or a binding.
 
 use std::sync::Arc;
 
@@ -13,23 +13,25 @@ use crate::tables::read::{items, text, text_or, texts};
 /// The rules and selectors of a webhook, a policy or a binding.
 #[derive(Debug)]
 pub(crate) struct RequestFilter {
-    /// None selects every resource.
+    /// The resource rules. `None` matches every resource.
     rules: Option<Vec<RequestRule>>,
     excluded: Vec<RequestRule>,
-    /// Whether a rule also covers the other versions of its resources.
+    /// Whether a rule also matches the other API versions of its resources (`matchPolicy:
+    /// Equivalent`).
     takes_equivalents: bool,
     namespaces: Result<LabelSelector, SelectorError>,
     objects: Result<LabelSelector, SelectorError>,
 }
 
 impl RequestFilter {
-    /// Reads a webhook. Without rules it selects nothing.
+    /// Builds the filter of a webhook. A webhook without rules matches no request.
     pub(crate) fn of_webhook(webhook: &Value) -> Self {
         let rules = items(webhook, "rules").iter().map(RequestRule::read).collect();
         Self { rules: Some(rules), ..Self::of_policy(webhook) }
     }
 
-    /// Reads `matchConstraints` or `matchResources`. Without rules they select every resource.
+    /// Builds a filter from `matchConstraints` or `matchResources`. Without rules, the filter
+    /// matches every resource.
     pub(crate) fn of_policy(value: &Value) -> Self {
         let rules = |field| items(value, field).iter().map(RequestRule::read).collect::<Vec<_>>();
         Self {
@@ -42,16 +44,17 @@ impl RequestFilter {
     }
 }
 
-/// Operations on resources; `*` stands for all of a list.
+/// A rule that matches operations on resources. In its lists of operations, groups, versions and
+/// resources, `*` matches any value.
 #[derive(Debug)]
 struct RequestRule {
     operations: Vec<String>,
     groups: Vec<String>,
     versions: Vec<String>,
-    /// Resource and subresource.
+    /// Pairs of resource and subresource.
     resources: Vec<(String, String)>,
     scope: String,
-    /// Names of objects; empty for all.
+    /// The object names that the rule matches. An empty list matches all names.
     names: Vec<String>,
 }
 
@@ -75,9 +78,10 @@ impl RequestRule {
 }
 
 impl AdmissionRequest<'_> {
-    /// The version in which a filter selects the request; none if it does not select it.
+    /// Returns the API version of the resource in which a filter matches the request, or `None` if
+    /// the filter does not match.
     ///
-    /// *Errors*: the namespace decides, and is missing.
+    /// *Errors*: the result depends on the labels of a namespace that does not exist.
     pub(crate) async fn version_for(
         &self,
         filter: &RequestFilter,
@@ -102,7 +106,8 @@ impl AdmissionRequest<'_> {
         if rules.iter().any(|rule| self.fits(rule, row)) {
             return Some(Arc::clone(row));
         }
-        // All versions of a resource have one name: most rules need no search for them.
+        // All versions of a resource have the same plural name, so for most rules the search for
+        // other versions can be skipped.
         let mut named = rules.iter().flat_map(|rule| &rule.resources);
         if !filter.takes_equivalents || !named.any(|(name, _)| name == "*" || name == row.plural())
         {
@@ -115,13 +120,14 @@ impl AdmissionRequest<'_> {
                 && !Arc::ptr_eq(other, row)
                 && subresource.is_none_or(|name| other.facts.subresource(name).is_some())
         };
-        // A rule for a version of a custom resource still applies when that is no longer served.
+        // A rule for a version of a custom resource still applies after that version stops being
+        // served.
         let rows = match row.custom {
             Some(_) => catalogue.versions(row.group(), row.plural()),
             None => catalogue.resources(),
         };
         let others: Vec<_> = rows.iter().filter(is_other).collect();
-        // Order: an earlier rule wins over an earlier version.
+        // Order: the first matching rule wins, and then the first version that matches that rule.
         let first = |rule| others.iter().find(|other| self.fits(rule, other));
         rules.iter().find_map(first).map(|other| Arc::clone(other))
     }
@@ -146,19 +152,20 @@ impl AdmissionRequest<'_> {
             && (rule.names.is_empty() || rule.names.iter().any(|name| name == self.name()))
     }
 
-    /// Whether the new object or the old one has the labels that a filter asks for.
+    /// Returns whether the new or the old object matches the filter's object selector.
     fn selects_object(&self, filter: &RequestFilter) -> Result<bool, Status> {
         let selector = filter.objects.as_ref().map_err(Status::internal)?;
         if selector.is_everything() {
             return Ok(true);
         }
         if self.target().is_connection() {
-            // Compat: options cannot have labels, so not even a selector of missing ones matches.
+            // Compat: the options object of a CONNECT request cannot have labels, so not even a
+            // selector for absent labels matches.
             return Ok(false);
         }
         let is_scale = self.target().subresource.as_deref() == Some("scale");
         let labels = |object: &Value| match is_scale {
-            // A scale has none.
+            // A Scale object has no labels.
             true => Value::Null,
             false => object["metadata"]["labels"].clone(),
         };
@@ -166,7 +173,8 @@ impl AdmissionRequest<'_> {
         Ok(objects.any(|object| selector.matches(&labels(object))))
     }
 
-    /// Whether the request's namespace has them. What is in none is always selected.
+    /// Returns whether the request's namespace matches the filter's namespace selector.
+    /// Cluster-scoped objects other than namespaces always match.
     async fn selects_namespace(&self, filter: &RequestFilter) -> Result<bool, Status> {
         let selector = filter.namespaces.as_ref().map_err(Status::internal)?;
         let (name, target) = (self.namespace(), self.target());
@@ -175,7 +183,7 @@ impl AdmissionRequest<'_> {
         if (name.is_empty() && !is_whole) || selector.is_everything() {
             return Ok(true);
         }
-        // The new labels count, not those that are cached.
+        // For a write to a namespace, match its new labels rather than the cached labels.
         if let Some(new) = self.admission.new.filter(|_| is_whole) {
             return Ok(selector.matches(&new["metadata"]["labels"]));
         }

@@ -1,7 +1,7 @@
-//! A request as webhooks and policies see it, and what both need to look at it.
+//! A request as admission webhooks and policies see it, and the code that both share.
 //!
-//! `configured` keeps their configurations, `filter` says which requests they select, `view` gives
-//! their expressions the values of a request, `series` counts.
+//! `configured` caches their configurations, `filter` matches requests against them, `view` exposes
+//! a request to their CEL expressions, and `series` holds their metrics.
 
 pub(super) mod configured;
 pub(super) mod filter;
@@ -18,24 +18,25 @@ use crate::storage::Revision;
 /// The limit on the series of one metric, whose labels are the names of webhooks or policies.
 pub(crate) const SERIES_MAX: usize = 5_000;
 
-/// The group of the configurations of webhooks and policies.
+/// The API group of webhook configurations and admission policies.
 pub(super) const GROUP: &str = "admissionregistration.k8s.io";
-/// Letters of warnings that are passed on whole, and of each one once there are more.
+/// The total number of warning characters that are passed on untruncated, and the length to which
+/// each warning is truncated when that total is exceeded.
 const WARNINGS_CHARS_MAX: usize = 4096;
 const WARNING_CHARS_MAX: usize = 256;
 
-/// See the module's page.
+/// A request under admission, as webhooks and policies see it.
 #[derive(Clone, Copy)]
 pub(crate) struct AdmissionRequest<'a> {
     pub(super) registry: &'a Registry,
     pub(super) admission: Admission<'a>,
     pub(super) dry_run: bool,
-    /// Whether the new object is shown without its resourceVersion.
+    /// Whether the new object is presented without its resourceVersion.
     hides_version: bool,
 }
 
 impl<'a> AdmissionRequest<'a> {
-    /// A request whose object is complete, or a deletion.
+    /// Creates the admission request for a fully mutated object or for a deletion.
     pub(super) fn of_review(
         registry: &'a Registry,
         admission: Admission<'a>,
@@ -44,7 +45,7 @@ impl<'a> AdmissionRequest<'a> {
         Self { registry, admission, dry_run, hides_version: false }
     }
 
-    /// A request whose object may still be changed.
+    /// Creates the admission request for an object that may still be mutated.
     pub(super) fn of_mutation(registry: &'a Registry, mutation: &'a Mutation<'_>) -> Self {
         let Mutation { context, target, old, dry_run, .. } = *mutation;
         let admission = Admission { context, target, new: Some(&*mutation.new), old };
@@ -68,7 +69,7 @@ impl<'a> AdmissionRequest<'a> {
         }
     }
 
-    /// The name of the object, once it has one.
+    /// Returns the name of the object, which is empty until the object has a name.
     pub(super) fn name(&self) -> &str {
         let name = self.target().name.as_str();
         if name.is_empty() || self.context().omits_name {
@@ -78,16 +79,17 @@ impl<'a> AdmissionRequest<'a> {
         }
     }
 
-    /// The namespace that the request is about; of a namespace, itself.
+    /// Returns the namespace of the request. For a Namespace object, returns that object's own
+    /// name.
     pub(super) fn namespace(&self) -> &str {
         let target = self.target();
         if target.resource.rule.is_namespace { self.name() } else { &target.namespace }
     }
 
-    /// The new and the old object in a version; null where there is none.
+    /// Returns the new and the old object in the API version of `row`. A missing object is null.
     pub(super) async fn shown(&self, row: &ServedResource) -> Result<[Value; 2], Status> {
         let Admission { target, new, old, .. } = self.admission;
-        // An update is of the version that it replaces.
+        // In an update, the resourceVersion is that of the object being replaced.
         let version = old.into_iter().chain(new).map(|it| object::text(it, "resourceVersion"));
         let version = version.filter_map(|text| text.parse().ok()).next().map(Revision);
         let old_version = version.unwrap_or(Revision::NONE);
@@ -103,7 +105,8 @@ impl<'a> AdmissionRequest<'a> {
         Ok(shown)
     }
 
-    /// The member `request` of an AdmissionReview in the version of a row, without uid and objects.
+    /// Returns the `request` field of an AdmissionReview for the API version of `row`, without the
+    /// UID and the objects.
     pub(super) fn attributes(&self, row: &ServedResource) -> Value {
         let asked = &self.target().resource;
         let subresource = self.target().subresource.as_deref();
@@ -129,7 +132,8 @@ impl<'a> AdmissionRequest<'a> {
         attributes
     }
 
-    /// The request's namespace; null for an object that is in none. *Errors*: it is missing.
+    /// Returns the Namespace object of the request, or null for a cluster-scoped object. *Errors*:
+    /// the namespace does not exist.
     pub(super) async fn namespace_object(&self) -> Result<Value, Status> {
         let Target { resource, namespace, .. } = self.target();
         if namespace.is_empty() || resource.rule.is_namespace {
@@ -139,7 +143,7 @@ impl<'a> AdmissionRequest<'a> {
         found.ok_or_else(|| Status::not_found("", "namespaces", namespace))
     }
 
-    /// 403 for this request.
+    /// Builds a 403 status for this request.
     pub(super) fn forbidden(&self, why: &str) -> Status {
         let row = &self.target().resource;
         match self.name() {
@@ -171,7 +175,7 @@ fn options(request: &AdmissionRequest<'_>) -> Value {
     options
 }
 
-/// Warnings as they are passed on: the headers of an answer have their limits.
+/// Truncates and drops warnings so that they fit within the size limits of response headers.
 pub(super) fn bounded_warnings<'a>(warnings: impl Iterator<Item = &'a str>) -> Vec<String> {
     let warnings: Vec<&str> = warnings.collect();
     let all: usize = warnings.iter().map(|text| text.chars().count()).sum();

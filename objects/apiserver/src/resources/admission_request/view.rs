@@ -1,4 +1,4 @@
-//! What expressions see of a request, and the match conditions that are evaluated on it.
+//! Exposes a request to CEL expressions, and evaluates match conditions against the request.
 
 use std::sync::Arc;
 
@@ -19,11 +19,11 @@ use crate::selector::FieldSelector;
 use crate::status::aggregated;
 use crate::tables::read::{items, text};
 
-/// A request in one version.
+/// A request as CEL expressions see it, in one API version.
 pub(crate) struct RequestView {
     attributes: Value,
     authorizer: Arc<dyn Authorizer>,
-    /// What the request is about, for `authorizer.requestResource`.
+    /// The attributes of the requested resource, for `authorizer.requestResource`.
     resource: Question,
 }
 
@@ -63,13 +63,13 @@ impl RequestView {
         Self { attributes: request.attributes(row), authorizer, resource }
     }
 
-    /// The values of the variables, without parameters and namespace.
+    /// Returns the values of the CEL variables, with the parameters and the namespace set to null.
     pub(crate) fn values<'a>(&'a self, [object, old_object]: &'a [Value; 2]) -> RequestValues<'a> {
         let (request, null) = (&self.attributes, &Value::Null);
         RequestValues { object, old_object, request, params: null, namespace: null }
     }
 
-    /// An evaluator whose expressions may ask the authorizer.
+    /// Returns an evaluator whose expressions may query the authorizer.
     pub(crate) fn evaluator<'a>(
         &self,
         values: RequestValues<'a>,
@@ -80,9 +80,10 @@ impl RequestView {
         evaluator.with_authorizer(Arc::clone(&self.authorizer), self.resource.clone())
     }
 
-    /// Whether all match conditions hold. One that is false outweighs those that fail.
+    /// Returns whether all match conditions are true. A false condition takes precedence over
+    /// errors in other conditions.
     ///
-    /// *Errors*: why they cannot be evaluated; the failure policy decides.
+    /// *Errors*: the conditions cannot be evaluated. The caller then applies the failure policy.
     pub(crate) fn meets(
         &self,
         conditions: &[Expression],
@@ -92,7 +93,8 @@ impl RequestView {
         if conditions.is_empty() {
             return Ok(true);
         }
-        // Compat: conditions see no namespace, and the resource in the version of the request.
+        // Compat: match conditions see no namespace object, and see the resource in the API version
+        // of the original request.
         let original = &self.attributes["requestResource"];
         let unconverted = (self.attributes["resource"] != *original).then(|| {
             let mut attributes = self.attributes.clone();
@@ -117,7 +119,7 @@ impl RequestView {
     }
 }
 
-/// Answers `authorizer.….check()` with the server's authorizers.
+/// Implements CEL's `authorizer.….check()` with the server's authorizers.
 struct RequestAuthorizer {
     user: Arc<User>,
     authorizers: Option<Arc<Authorizers>>,

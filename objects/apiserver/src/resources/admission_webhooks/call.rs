@@ -1,4 +1,4 @@
-//! One call of a webhook, and what its answer means for the request.
+//! Calls an admission webhook and decides what its response means for the request.
 
 use std::time::Instant;
 
@@ -14,17 +14,17 @@ use crate::resources::admission_request::AdmissionRequest;
 use crate::resources::admission_request::view::RequestView;
 use crate::status::{Cause, Details, Reason, Status, quoted};
 
-/// The size of an answer, in bytes: as large as a client's own request may be.
+/// The maximum size of a webhook response in bytes. It equals the size limit of a client request.
 const ANSWER_BYTES_MAX: usize = 3 * 1024 * 1024;
 
-/// Why a webhook does not let a request pass.
+/// The reason why a webhook call did not allow a request.
 #[derive(Debug)]
 pub(super) enum CallFailure {
-    /// It gave no answer that can be used: its failure policy decides.
+    /// The webhook returned no usable response, so its failure policy applies.
     Unanswered { why: String, code: u16 },
-    /// It refuses.
+    /// The webhook denied the request.
     Denied(Status),
-    /// Whatever its policy is, the request cannot go on.
+    /// An error that fails the request regardless of the failure policy.
     Other(Status),
 }
 
@@ -34,18 +34,18 @@ impl CallFailure {
     }
 }
 
-/// What is counted of a call.
+/// The outcome of a webhook call, as recorded in metrics.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct CallOutcome {
     pub(super) code: u16,
     pub(super) rejected: bool,
-    /// The label `error_type`.
+    /// The value of the `error_type` metric label.
     pub(super) error: &'static str,
-    /// Whether the request passed although the call failed.
+    /// Whether the request was allowed although the webhook call failed.
     pub(super) failed_open: bool,
 }
 
-/// Asks webhooks, and counts.
+/// Calls admission webhooks and records metrics for the calls.
 #[derive(Debug, Default)]
 pub(super) struct WebhookCaller {
     pub(super) caller: Caller,
@@ -53,9 +53,10 @@ pub(super) struct WebhookCaller {
 }
 
 impl WebhookCaller {
-    /// Whether the match conditions of a webhook let it be asked.
+    /// Returns whether the request meets the webhook's match conditions.
     ///
-    /// *Errors*: 403, if they cannot be evaluated and its failure policy is `Fail`.
+    /// *Errors*: 403, if the conditions cannot be evaluated and the webhook's failure policy is
+    /// `Fail`.
     pub(super) fn check_conditions(
         &self,
         phase: &'static str,
@@ -85,7 +86,7 @@ impl WebhookCaller {
         })
     }
 
-    /// Asks a webhook about the objects of a request in the version of a row.
+    /// Sends a webhook an AdmissionReview with the request's objects in the API version of `row`.
     pub(super) async fn ask(
         &self,
         request: &AdmissionRequest<'_>,
@@ -143,8 +144,8 @@ impl WebhookCaller {
         }
     }
 
-    /// Counts a call, and says what it means: nothing, or that the request is refused. Of a webhook
-    /// that may fail, `failed_open` notes it.
+    /// Records metrics for a call, and returns an error if the call's result rejects the request.
+    /// Calls `failed_open` if a failure is ignored because of the webhook's failure policy.
     pub(super) fn settle(
         &self,
         phase: &'static str,
@@ -188,7 +189,8 @@ fn no_client(error: &CallError) -> CallFailure {
     CallFailure::unanswered(format!("could not get REST client: {error}"), 500)
 }
 
-/// The error message for a response's status code. Compat: the text of Kubernetes' Go client.
+/// Returns the error message for the status code of a response. Compat: the texts are those of
+/// Kubernetes' Go client.
 pub(crate) fn error_message(answer: &CallAnswer) -> String {
     let is_text = answer.media.is_empty() || answer.media.starts_with("text/");
     let text = String::from_utf8_lossy(&answer.body[..answer.body.len().min(2048)]);
@@ -217,7 +219,7 @@ pub(crate) fn error_message(answer: &CallAnswer) -> String {
     }
 }
 
-/// The refusal of a webhook, as it says it.
+/// Builds the status for a denied request from the status that the webhook returned.
 fn denied(webhook: &Webhook, status: &Value) -> Status {
     let text = |value: &Value| value.as_str().unwrap_or_default().to_owned();
     let (message, reason) = (text(&status["message"]), text(&status["reason"]));

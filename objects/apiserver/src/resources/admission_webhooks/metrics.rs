@@ -1,6 +1,6 @@
-//! Metrics of webhooks.
+//! Metrics of admission webhooks.
 //!
-//! Compat: names, labels and buckets are kube-apiserver's.
+//! Compat: the names, labels and buckets are kube-apiserver's.
 
 use std::time::Duration;
 
@@ -10,10 +10,10 @@ use crate::resources::admission_request::SERIES_MAX;
 
 /// Upper bounds of the duration buckets, in seconds.
 const BUCKETS_SECONDS: [f64; 8] = [0.005, 0.025, 0.1, 0.5, 1.0, 2.5, 10.0, 25.0];
-/// Compat: larger codes are counted as this one.
+/// The highest status code used in a metric label. Compat: larger codes are recorded as this value.
 const CODE_MAX: u16 = 600;
 
-/// The counters of both plugins.
+/// The metrics shared by the mutating and the validating webhook plugin.
 #[derive(Debug)]
 pub(super) struct WebhookMetrics {
     requests: Family<IntCounter, 5>,
@@ -24,11 +24,12 @@ pub(super) struct WebhookMetrics {
     condition_exclusions: Family<IntCounter, 4>,
 }
 
-/// Which call is counted.
+/// The metric labels that identify a webhook call.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct CallLabels<'a> {
     pub(super) name: &'a str,
-    /// `admit` or `validating`.
+    /// The value of the `type` label: `admit` for mutating webhooks, and `validating` for
+    /// validating webhooks (`validate` in their match condition metrics).
     pub(super) phase: &'a str,
     pub(super) operation: &'a str,
 }
@@ -77,7 +78,7 @@ impl Default for WebhookMetrics {
 }
 
 impl WebhookMetrics {
-    /// Counts a call by its result.
+    /// Records a webhook call with its outcome and duration.
     pub(super) fn called(&self, labels: CallLabels<'_>, took: Duration, outcome: CallOutcome) {
         let CallLabels { name, phase, operation } = labels;
         let CallOutcome { code, rejected, error, failed_open } = outcome;
@@ -93,7 +94,8 @@ impl WebhookMetrics {
         self.durations.series([name, operation, rejected, phase]).observe(took.as_secs_f64());
     }
 
-    /// Counts a request that match conditions kept from a webhook, or for which they failed.
+    /// Records a request that the match conditions excluded from a webhook, or for which their
+    /// evaluation failed.
     pub(super) fn not_matched(&self, labels: CallLabels<'_>, has_failed: bool) {
         let CallLabels { name, phase, operation } = labels;
         let family = if has_failed { &self.condition_errors } else { &self.condition_exclusions };

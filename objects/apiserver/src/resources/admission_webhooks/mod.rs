@@ -1,12 +1,13 @@
-//! The admission plugins MutatingAdmissionWebhook and ValidatingAdmissionWebhook: programs beside
-//! the server change what is written, or refuse it.
+//! The admission plugins MutatingAdmissionWebhook and ValidatingAdmissionWebhook, which let
+//! external services mutate or reject writes.
 //!
-//! `webhook` is one of a configuration, `review` puts the question and reads the answer, `call`
-//! does both over the network, `mutating` and `validating` act on it.
+//! `webhook` parses one webhook of a configuration, `review` builds the AdmissionReview request and
+//! parses the response, `call` makes the network call, and `mutating` and `validating` act on the
+//! result.
 //!
-//! Invariants: configurations of webhooks and policies are never shown to a webhook, so that a
-//! broken one can be taken away; a webhook that does not answer costs its own time and nothing of
-//! the requests beside it.
+//! Invariants: webhook configurations and admission policies are never sent to a webhook, so that a
+//! broken configuration can always be removed. An unresponsive webhook delays only the requests
+//! that call it, not other concurrent requests.
 
 mod call;
 mod metrics;
@@ -32,21 +33,21 @@ use crate::registry::Registry;
 use crate::registry::plugin::{Admission, Mutation, Plugin};
 use crate::status::Status;
 
-/// The plugin MutatingAdmissionWebhook.
+/// The MutatingAdmissionWebhook admission plugin.
 #[derive(Debug)]
 pub(super) struct MutatingWebhooks {
     known: KnownWebhooks,
     calls: Arc<WebhookCaller>,
 }
 
-/// The plugin ValidatingAdmissionWebhook.
+/// The ValidatingAdmissionWebhook admission plugin.
 #[derive(Debug)]
 pub(super) struct ValidatingWebhooks {
     known: KnownWebhooks,
     calls: Arc<WebhookCaller>,
 }
 
-/// Both plugins: they share connections and counters.
+/// Creates both webhook plugins, which share connections and metrics.
 pub(super) fn plugins() -> (MutatingWebhooks, ValidatingWebhooks) {
     let known = |plural| KnownWebhooks(Configurations::of(plural, Webhook::all));
     let calls = Arc::<WebhookCaller>::default();
@@ -56,12 +57,12 @@ pub(super) fn plugins() -> (MutatingWebhooks, ValidatingWebhooks) {
     )
 }
 
-/// The webhooks of one kind of configuration.
+/// The webhooks from all mutating, or from all validating, webhook configurations.
 #[derive(Debug)]
 struct KnownWebhooks(Configurations<Vec<Arc<Webhook>>>);
 
 impl KnownWebhooks {
-    /// Returns them in the order in which they are asked.
+    /// Returns the webhooks in the order in which they are called.
     async fn all(&self, registry: &Registry) -> Result<Vec<Arc<Webhook>>, Status> {
         let configurations = self.0.all(registry).await?;
         Ok(configurations.iter().flat_map(|webhooks| webhooks.iter().cloned()).collect())
@@ -94,7 +95,8 @@ impl Plugin for MutatingWebhooks {
         self.calls.ask_of_deletion(&self.known, &request).await
     }
 
-    /// The validating plugin shows the shared counters, unless it is switched off.
+    /// Returns the shared metrics only if the validating plugin, which normally reports them, is
+    /// disabled.
     fn metrics(&self) -> Vec<MetricFamily> {
         let is_alone = Arc::strong_count(&self.calls) == 1;
         if is_alone { self.calls.metrics.collect() } else { Vec::new() }

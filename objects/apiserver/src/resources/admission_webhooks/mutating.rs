@@ -1,4 +1,4 @@
-//! Mutating webhooks, called in order, each with the previous one's result.
+//! Calls mutating webhooks in order. Each webhook receives the result of the previous webhook.
 
 use std::sync::Arc;
 use std::time::Instant;
@@ -21,11 +21,11 @@ const MUTATION: &str = "mutation.webhook.admission.k8s.io";
 const PATCH: &str = "patch.webhook.admission.k8s.io";
 const JSON_PATCH: &str = "JSONPatch";
 
-/// Notes in the audit log what one webhook did in one round.
+/// Writes the audit annotations for one webhook call in one round.
 struct AuditNote<'a> {
     context: &'a RequestContext,
     webhook: &'a Webhook,
-    /// `round_0_index_2`
+    /// The suffix of the annotation keys, such as `round_0_index_2`.
     place: String,
 }
 
@@ -40,7 +40,8 @@ impl AuditNote<'_> {
         annotations.add(format!("{MUTATION}/{}", self.place), text);
     }
 
-    /// Compat: only where bodies are recorded too.
+    /// Records the patch as an audit annotation. Compat: only at audit levels that also record
+    /// request bodies.
     fn patched(&self, patch: &[u8]) {
         let Some(annotations) = &self.context.annotations else { return };
         let Webhook { configuration, name, .. } = self.webhook;
@@ -62,7 +63,7 @@ impl AuditNote<'_> {
 }
 
 impl WebhookCaller {
-    /// Lets those change an object that are to be asked about it.
+    /// Calls each mutating webhook that matches the request, and applies its patch to the object.
     pub(super) async fn mutate(
         &self,
         known: &KnownWebhooks,
@@ -87,7 +88,8 @@ impl WebhookCaller {
         Ok(())
     }
 
-    /// Asks those about a deletion that otherwise change objects: they may refuse it.
+    /// Calls the mutating webhooks for a deletion. They cannot change the object, but they may deny
+    /// the request.
     pub(super) async fn ask_of_deletion(
         &self,
         known: &KnownWebhooks,
@@ -101,8 +103,9 @@ impl WebhookCaller {
         Ok(())
     }
 
-    /// Asks one, if it is to be asked: in which version, and what it made of the object, if that is
-    /// another one now.
+    /// Calls one webhook, or returns `None` if the webhook does not match the request. Returns the
+    /// resource in the API version used for the call, and the patched object if the webhook changed
+    /// it.
     async fn changed_by(
         &self,
         request: &AdmissionRequest<'_>,
@@ -128,7 +131,8 @@ impl WebhookCaller {
     }
 }
 
-/// What the operations of an answer make of an object; none if that is the same.
+/// Applies the patch in a webhook's response to the object. Returns `None` if the object is
+/// unchanged.
 fn patched(
     request: &AdmissionRequest<'_>,
     row: &ServedResource,
@@ -164,7 +168,7 @@ fn patched(
     Ok((changed != *object).then_some(changed))
 }
 
-/// Whether a JSON patch is empty. *Errors*: it is not a list of operations.
+/// Returns whether a JSON patch is empty. *Errors*: the patch is not a list of operations.
 fn is_empty(patch: &[u8]) -> Result<bool, CallFailure> {
     let undecodable = |why: String| {
         let why = format!("received undecodable patch in webhook response: {why}");

@@ -1,6 +1,7 @@
-//! The question that a webhook is asked, and its answer, read and checked.
+//! Builds the AdmissionReview request for a webhook, and decodes and validates the webhook's
+//! response.
 //!
-//! Compat: members, their order of checks and the words of refusals are kube-apiserver's.
+//! Compat: the fields, the order of the checks and the error messages are kube-apiserver's.
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
@@ -17,13 +18,13 @@ use crate::status::quoted;
 
 const KIND: &str = "AdmissionReview";
 
-/// What a webhook says.
+/// A webhook's decoded AdmissionReview response.
 #[derive(Debug, Default)]
 pub(super) struct ReviewAnswer {
     pub(super) is_allowed: bool,
-    /// Why it refuses, as a `Status`.
+    /// The reason for a denial, as a `Status` object.
     pub(super) status: Value,
-    /// Operations on the object; empty for none.
+    /// The JSON patch to apply to the object. Empty if there is no patch.
     pub(super) patch: Vec<u8>,
     pub(super) patch_type: String,
     pub(super) warnings: Vec<String>,
@@ -41,7 +42,7 @@ pub(super) enum ReviewError {
     Invalid(String),
 }
 
-/// The question about the objects of a request, in the version of a row.
+/// Builds the AdmissionReview request body for the request's objects, in the API version of `row`.
 pub(super) fn question(
     request: &AdmissionRequest<'_>,
     row: &ServedResource,
@@ -58,9 +59,9 @@ pub(super) fn question(
     Bytes::from(review.to_string())
 }
 
-/// Reads an answer.
+/// Decodes and validates a webhook's response.
 ///
-/// *Errors*: why it is not a valid response to this review, as part of a sentence.
+/// *Errors*: a message fragment that explains why the body is not a valid response to this review.
 pub(super) fn read(
     bytes: &[u8],
     media: &str,
@@ -75,7 +76,8 @@ pub(super) fn read(
     response.check(read, version, uid, mutates).map_err(ReviewError::Invalid)
 }
 
-/// Decodes a response. Compat: at this stage, a missing type counts as the expected one.
+/// Decodes a response body. Compat: at this stage, a missing `kind` or `apiVersion` is treated as
+/// the expected value.
 fn decoded(bytes: &[u8], media: &str, version: ReviewVersion) -> Result<Value, String> {
     if bytes.is_empty() {
         let media = if media.is_empty() { "application/json" } else { media };
@@ -100,17 +102,17 @@ fn decoded(bytes: &[u8], media: &str, version: ReviewVersion) -> Result<Value, S
     Ok(review)
 }
 
-/// The type that a response declares, as Go prints a group, a version and a kind.
+/// Formats the type that a response declares in the way that Go prints a GroupVersionKind.
 fn type_of(review: &Value) -> String {
     let text = |name: &str| review[name].as_str().unwrap_or_default();
     let (group, version) = text("apiVersion").split_once('/').unwrap_or_default();
     format!("{group}/{version}, Kind={}", text("kind"))
 }
 
-/// The member `response`, whose members may be of any type.
+/// The `response` field of an AdmissionReview, before the types of its fields have been checked.
 struct Response<'a> {
     value: &'a Value,
-    /// The type that the whole response declares.
+    /// The group, version and kind that the enclosing AdmissionReview declares.
     claimed: String,
 }
 
@@ -158,7 +160,7 @@ impl Response<'_> {
         if self.value.is_null() {
             return Err("webhook response was absent".to_owned());
         }
-        // Compat: the old version was never looked at so closely.
+        // Compat: kube-apiserver does not apply the remaining checks to v1beta1 responses.
         if version == ReviewVersion::V1beta1 {
             if !mutates {
                 read.patch.clear();

@@ -1,4 +1,4 @@
-//! Test webhooks, called by a registry in memory.
+//! Tests of admission webhooks, in which an in-memory registry calls a test webhook server.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -24,7 +24,8 @@ use crate::storage::MemoryStorage;
 const MUTATING: &str = "mutatingwebhookconfigurations";
 const VALIDATING: &str = "validatingwebhookconfigurations";
 
-/// A registry, a webhook server, and the questions that it was asked: path and request.
+/// A test fixture: a registry, a webhook server, and the path and request of each review that the
+/// server received.
 struct WebhookApi {
     registry: Arc<Registry>,
     context: RequestContext,
@@ -32,19 +33,20 @@ struct WebhookApi {
     questions: Arc<Mutex<Vec<(String, Value)>>>,
 }
 
-/// An answer that lets a request pass.
+/// Returns a webhook response that allows the request.
 fn allowed() -> Value {
     json!({"allowed": true})
 }
 
-/// An answer with operations on the object.
+/// Returns a webhook response that patches the object with `operations`.
 fn patch(operations: &Value) -> Value {
     let patch = STANDARD.encode(operations.to_string());
     json!({"allowed": true, "patch": patch, "patchType": "JSONPatch"})
 }
 
 impl WebhookApi {
-    /// `answer` is given the path and the request, and says what is in `response`.
+    /// Starts the fixture. `answer` receives the URL path and the admission request, and returns
+    /// the server's reply.
     async fn new(answer: impl Fn(&str, &Value) -> Reply + Send + Sync + 'static) -> Self {
         let questions = Arc::<Mutex<Vec<(String, Value)>>>::default();
         let noted = Arc::clone(&questions);
@@ -71,7 +73,8 @@ impl WebhookApi {
         api
     }
 
-    /// The same, where each answer is the member `response` of a review.
+    /// Starts the fixture with a handler that returns only the `response` field of the
+    /// AdmissionReview.
     async fn answering(answer: impl Fn(&str, &Value) -> Value + Send + Sync + 'static) -> Self {
         Self::new(move |path, request| Reply::Json(review(request, answer(path, request)))).await
     }
@@ -117,7 +120,8 @@ impl WebhookApi {
         Ok(serde_json::from_slice(&bytes).expect("JSON"))
     }
 
-    /// Waits until the cache has what was written: else a write may begin again, and ask again.
+    /// Waits until the cache contains all earlier writes. Otherwise a write might be retried and
+    /// call the webhooks again.
     async fn settled(&self, target: &Target) {
         let all = Target { name: String::new(), subresource: None, ..target.clone() };
         self.registry.list(&self.context, &all, &Default::default()).await.expect("a list");
@@ -139,7 +143,8 @@ impl WebhookApi {
         self.registry.delete(&self.context, &target, &options).await.map(drop)
     }
 
-    /// Configures one webhook, with what differs from the usual, and waits until it is known.
+    /// Configures one webhook, with `differs` overriding the default fields, and waits until the
+    /// configuration is cached.
     async fn configure(&self, plural: &str, name: &str, differs: Value) {
         let mut webhook = json!({
             "name": format!("{name}.example.com"),
@@ -163,7 +168,7 @@ impl WebhookApi {
         self.registry.cache(&row).wait_passed(revision).await.expect("cached");
     }
 
-    /// The paths that were asked for since the last time.
+    /// Returns the webhook paths that were called since the last call of this method.
     fn asked(&self) -> Vec<String> {
         self.questions.lock().drain(..).map(|(path, _)| path).collect()
     }
@@ -234,9 +239,9 @@ async fn the_order_is_that_of_names_and_a_second_round_shows_later_changes() {
     api.configure(VALIDATING, "v", json!({})).await;
     let made = api.create("configmaps", map("x")).await.expect("created");
     assert_eq!(made["data"], json!({"a": "1", "b": "2"}));
-    // The second round calls the webhooks that ran before the change and ask for reinvocation.
+    // The second round calls the webhooks that ran before the change and requested reinvocation.
     assert_eq!(api.asked(), ["/a", "/a0", "/b", "/c", "/a", "/v"]);
-    // Without a change there is no second round.
+    // If no webhook changes the object, there is no second round.
     let mut whole = map("y");
     whole["data"]["b"] = "2".into();
     api.create("configmaps", whole).await.expect("created");
@@ -273,7 +278,8 @@ async fn a_changed_object_is_decoded_defaulted_and_validated_again() {
     assert!(text.contains("spec.replicas: Invalid value: -1"), "{text}");
     assert_eq!(words(api.create(path, deployment("other")).await).0, 500);
     assert_eq!(words(api.create(path, deployment("moves")).await).0, 400);
-    // A patch that does not fit is not a failure of the call: the policy does not count.
+    // A patch that cannot be applied is not a call failure, so `failurePolicy: Ignore` does not
+    // apply.
     assert_eq!(words(api.create(path, deployment("unfit")).await).0, 500);
     let listed = api.registry.list(&api.context, &api.target(path), &Default::default()).await;
     assert_eq!(listed.expect("a list").items.len(), 1, "what was refused changed nothing");
@@ -331,7 +337,7 @@ async fn the_failure_policy_decides_about_those_who_do_not_answer() {
         ("hangs", "context deadline exceeded"),
     ];
     for (name, why) in table {
-        // On a busy machine, a response of megabytes can take longer than a second.
+        // On a busy machine, a response of several megabytes can take longer than a second.
         let timeout_seconds = if name == "hangs" { 1 } else { 30 };
         let of = |policy: &str| {
             let rules = json!([{"operations": ["CREATE"], "apiGroups": [""], "apiVersions": ["v1"],

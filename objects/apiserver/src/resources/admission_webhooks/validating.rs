@@ -1,4 +1,5 @@
-//! Webhooks that may refuse a request. All of them are asked at once.
+//! Calls validating webhooks, which may deny a request. All matching webhooks are called
+//! concurrently.
 
 use std::collections::HashMap;
 use std::collections::hash_map::Entry;
@@ -18,9 +19,9 @@ use crate::status::Status;
 const FAILED_OPEN: &str = "failed-open.validating.webhook.admission.k8s.io";
 
 impl WebhookCaller {
-    /// Asks those that are to be asked.
+    /// Calls every validating webhook that matches the request.
     ///
-    /// *Errors*: the refusal of the first one that refuses, in the order of their configurations.
+    /// *Errors*: the first rejection, in the order of the webhook configurations.
     pub(super) async fn validate(
         &self,
         known: &KnownWebhooks,

@@ -1,4 +1,4 @@
-//! A webhook, as its configuration describes it.
+//! An admission webhook, parsed from its configuration.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -15,13 +15,13 @@ use crate::resources::admission_request::filter::RequestFilter;
 use crate::resources::admission_request::view::compile_conditions;
 use crate::tables::read::{items, text, texts};
 
-/// How many requests may wait for one webhook at a time. The others are refused: they would take
-/// the seats of requests that have nothing to do with it.
+/// The maximum number of concurrent calls to one webhook. Further requests are rejected, because
+/// they would occupy the seats of requests that do not involve this webhook.
 const CALLS_MAX: usize = 100;
-/// Compat: kube-apiserver's.
+/// The default timeout of a webhook call. Compat: the same as in kube-apiserver.
 const TIMEOUT_SECONDS: u64 = 10;
 
-/// The version of the question that a webhook understands.
+/// An AdmissionReview API version that a webhook accepts.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum ReviewVersion {
     V1,
@@ -31,7 +31,7 @@ pub(super) enum ReviewVersion {
 impl ReviewVersion {
     pub(super) const ALL: [Self; 2] = [Self::V1, Self::V1beta1];
 
-    /// The first known one of a list.
+    /// Returns the first supported version in the list.
     fn first(versions: &[&str]) -> Option<Self> {
         versions.iter().find_map(|version| match *version {
             "v1" => Some(Self::V1),
@@ -48,30 +48,31 @@ impl ReviewVersion {
     }
 }
 
-/// See the module's page.
+/// One admission webhook of a webhook configuration.
 #[derive(Debug)]
 pub(super) struct Webhook {
-    /// Unique among all webhooks.
+    /// An identifier that is unique among all webhooks.
     pub(super) id: String,
     pub(super) configuration: String,
     pub(super) name: String,
     pub(super) destination: Result<Destination, CallError>,
     pub(super) filter: RequestFilter,
-    /// Whether a request passes if it cannot be asked.
+    /// Whether a request is allowed if the webhook call fails (`failurePolicy: Ignore`).
     pub(super) is_optional: bool,
     pub(super) timeout: Duration,
     pub(super) review: Option<ReviewVersion>,
-    /// Whether it may be asked about a dry run.
+    /// Whether the webhook may be called for dry-run requests.
     pub(super) takes_dry_runs: bool,
-    /// Whether it wants to see what others change after it.
+    /// Whether the webhook is called again if later plugins change the object (`reinvocationPolicy:
+    /// IfNeeded`).
     pub(super) wants_again: bool,
     pub(super) conditions: Vec<Expression>,
-    /// One for each call that may be under way.
+    /// The semaphore that limits the number of concurrent calls to this webhook.
     pub(super) permits: Arc<Semaphore>,
 }
 
 impl Webhook {
-    /// All of a configuration, in order.
+    /// Parses all webhooks of a configuration, in order.
     pub(super) fn all(configuration: &Value) -> Vec<Arc<Self>> {
         let name = text(configuration, "metadata.name");
         let webhooks = items(configuration, "webhooks").iter().enumerate();

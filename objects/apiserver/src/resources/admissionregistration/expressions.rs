@@ -1,4 +1,5 @@
-//! Expressions in CEL are compiled when they are written.
+//! Validates the CEL expressions of webhooks and policies by compiling them when the object is
+//! written.
 
 use cel_rules::admission::{AdmissionCompiler, Expression, ExpressionFault, Purpose};
 use values::formats;
@@ -7,7 +8,7 @@ use crate::status::{FieldErrors, FieldPath};
 use crate::validation::at::At;
 use crate::validation::checks;
 
-/// Words that can be no name. *Source*: CEL's language definition.
+/// The reserved words of CEL, which cannot be identifiers. *Source*: the CEL language definition.
 const RESERVED: [&str; 21] = [
     "true",
     "false",
@@ -32,7 +33,7 @@ const RESERVED: [&str; 21] = [
     "while",
 ];
 
-/// Conditions under which a webhook or a policy looks at a request.
+/// Validates the `matchConditions` of a webhook or a policy.
 pub(super) fn match_conditions(list: &At, has_params: bool, errors: &mut FieldErrors) {
     const MATCH_CONDITIONS_MAX: usize = 64;
     if list.len() > MATCH_CONDITIONS_MAX {
@@ -51,7 +52,8 @@ pub(super) fn match_conditions(list: &At, has_params: bool, errors: &mut FieldEr
     });
 }
 
-/// A required expression that is compiled and quoted without the space around it.
+/// Validates a required expression. Surrounding whitespace is trimmed before the expression is
+/// compiled or quoted in an error.
 pub(super) fn trimmed_expression(
     at: &At,
     purpose: Purpose,
@@ -64,7 +66,7 @@ pub(super) fn trimmed_expression(
     }
 }
 
-/// Reports why an expression is invalid, if it is.
+/// Adds a field error if the expression failed to compile.
 pub(super) fn report(at: &At, expression: &Expression, errors: &mut FieldErrors) {
     match &expression.program {
         Ok(_) => {}
@@ -78,7 +80,8 @@ pub(super) fn report(at: &At, expression: &Expression, errors: &mut FieldErrors)
     }
 }
 
-/// Names for expressions that others may use; the compiler knows them afterwards.
+/// Validates a policy's `variables` and defines them in the compiler, so that later expressions can
+/// use them.
 pub(super) fn variables(list: &At, compiler: &mut AdmissionCompiler, errors: &mut FieldErrors) {
     for variable in list.items() {
         let name = variable.at("name");

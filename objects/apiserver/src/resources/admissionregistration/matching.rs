@@ -1,4 +1,4 @@
-//! Which requests a webhook or a policy looks at.
+//! Defaulting and validation of the rules that select requests for a webhook or a policy.
 
 use std::collections::HashSet;
 
@@ -11,10 +11,10 @@ use crate::validation::at::At;
 use crate::validation::checks;
 use crate::validation::edit::{each, fill, with};
 
-/// Requests that bring an object. Compat: the real one lists CONNECT among them.
+/// The operations whose requests carry an object. Compat: kube-apiserver includes CONNECT.
 const WRITES: [&str; 4] = ["*", "CONNECT", "CREATE", "UPDATE"];
 
-/// Fills in what `matchConstraints` or `matchResources` leaves out.
+/// Sets the defaults of `matchConstraints` or `matchResources`.
 pub(super) fn default_match_resources(object: &mut Value, field: &'static str) {
     with(object, field, |resources| {
         fill(resources, "matchPolicy", "Equivalent");
@@ -26,7 +26,7 @@ pub(super) fn default_match_resources(object: &mut Value, field: &'static str) {
     });
 }
 
-/// What `matchConstraints` or `matchResources` says.
+/// Validates `matchConstraints` or `matchResources`.
 pub(super) fn match_resources(at: &At, errors: &mut FieldErrors) {
     checks::required_one_of(&at.at("matchPolicy"), errors, &["Equivalent", "Exact"]);
     checks::label_selector(&at.at("namespaceSelector"), errors);
@@ -45,7 +45,8 @@ pub(super) fn match_resources(at: &At, errors: &mut FieldErrors) {
     }
 }
 
-/// Only what is created or updated can be changed on its way.
+/// Validates that the rules match only operations that carry an object, because only such requests
+/// can be mutated.
 pub(super) fn only_writes(at: &At, errors: &mut FieldErrors) {
     let place = at.reported_as("resourceRules.operations");
     for rule in at.at("resourceRules").items() {
@@ -57,7 +58,7 @@ pub(super) fn only_writes(at: &At, errors: &mut FieldErrors) {
     }
 }
 
-/// Operations on resources.
+/// Validates a rule that matches operations on resources.
 pub(super) fn rule(rule: &At, errors: &mut FieldErrors) {
     const OPERATIONS: [&str; 5] = ["*", "CONNECT", "CREATE", "DELETE", "UPDATE"];
     let operations = rule.at("operations");
@@ -75,7 +76,7 @@ pub(super) fn rule(rule: &At, errors: &mut FieldErrors) {
     checks::optional_one_of(&rule.at("scope"), errors, &["*", "Cluster", "Namespaced"]);
 }
 
-/// A list that names some of them, or `*` alone.
+/// Validates that a list is not empty, and that `*`, if present, is its only entry.
 fn some_or_all(list: &At, what: &str, errors: &mut FieldErrors) {
     if list.is_empty() {
         list.required(errors, "");
@@ -85,13 +86,15 @@ fn some_or_all(list: &At, what: &str, errors: &mut FieldErrors) {
     }
 }
 
-/// Resources and their subresources: `pods`, `pods/status`, `pods/*`, `*/scale`, `*`, `*/*`.
+/// Validates a list of resources and subresources, such as `pods`, `pods/status`, `pods/*`,
+/// `*/scale`, `*` or `*/*`.
 fn resources(list: &At, errors: &mut FieldErrors) {
     if list.is_empty() {
         list.required(errors, "");
     }
     let (mut all_of_resource, mut one_of_all) = (HashSet::new(), HashSet::new());
-    // Compat: of several without a subresource the last one counts.
+    // Compat: if several entries have no subresource, only the last is checked for a conflict with
+    // `*`.
     let mut names_one = false;
     for item in list.items() {
         let text = item.text();

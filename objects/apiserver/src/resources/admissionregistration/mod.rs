@@ -1,4 +1,4 @@
-//! The kinds of the group `admissionregistration.k8s.io`.
+//! The kinds of the API group `admissionregistration.k8s.io`.
 
 mod expressions;
 mod matching;
@@ -15,7 +15,7 @@ pub(in crate::resources) mod webhooks;
 use crate::status::FieldErrors;
 use crate::validation::at::At;
 
-/// Refuses the names that Kubernetes keeps for configurations in files.
+/// Rejects the names that Kubernetes reserves for configurations loaded from static manifests.
 fn reserved_name(object: &At, errors: &mut FieldErrors) {
     let name = object.at("metadata.name");
     if name.text().ends_with(".static.k8s.io") {

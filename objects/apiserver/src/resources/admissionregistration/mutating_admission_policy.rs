@@ -1,4 +1,4 @@
-//! MutatingAdmissionPolicy: expressions that change what is written.
+//! MutatingAdmissionPolicy: CEL expressions that mutate objects during admission.
 
 use cel_rules::admission::{AdmissionCompiler, Purpose};
 use serde_json::json;
@@ -14,7 +14,7 @@ use crate::tables::read::count;
 use crate::validation::at::At;
 use crate::validation::checks;
 
-/// What the server knows of MutatingAdmissionPolicy.
+/// The definition of the MutatingAdmissionPolicy kind.
 pub(crate) const KIND: Kind = Kind {
     hooks: Hooks {
         known_finalizers: false,
@@ -50,7 +50,7 @@ fn policy(spec: &At, old: Option<&At>, errors: &mut FieldErrors) {
     checks::required_one_of(&spec.at("reinvocationPolicy"), errors, &["IfNeeded", "Never"]);
 }
 
-/// A change is a patch of one of two types.
+/// Validates a mutation, which must be either an apply configuration or a JSON patch.
 fn mutation(mutation: &At, compiler: &mut AdmissionCompiler, errors: &mut FieldErrors) {
     const TYPES: [(&str, &str); 2] =
         [("ApplyConfiguration", "applyConfiguration"), ("JSONPatch", "jsonPatch")];

@@ -1,4 +1,5 @@
-//! MutatingAdmissionPolicyBinding: where such a policy is in force.
+//! MutatingAdmissionPolicyBinding: selects the resources to which a MutatingAdmissionPolicy
+//! applies.
 
 use super::matching::only_writes;
 use super::validating_admission_policy_binding::{COLUMNS, common, default_binding};
@@ -7,7 +8,7 @@ use crate::registry::rules::{Generation, ResourceRule};
 use crate::status::FieldErrors;
 use crate::validation::at::At;
 
-/// What the server knows of MutatingAdmissionPolicyBinding.
+/// The definition of the MutatingAdmissionPolicyBinding kind.
 pub(crate) const KIND: Kind = Kind {
     hooks: Hooks {
         known_finalizers: false,

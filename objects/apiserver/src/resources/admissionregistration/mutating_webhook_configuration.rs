@@ -1,11 +1,11 @@
-//! MutatingWebhookConfiguration: webhooks that change what is written.
+//! MutatingWebhookConfiguration: webhooks that mutate objects during admission.
 
 use super::webhooks::{COLUMNS, default_webhook};
 use crate::registry::kind::{Hooks, Kind};
 use crate::registry::rules::{Generation, ResourceRule};
 use crate::validation::edit::{each, fill};
 
-/// What the server knows of MutatingWebhookConfiguration.
+/// The definition of the MutatingWebhookConfiguration kind.
 pub(crate) const KIND: Kind = Kind {
     hooks: Hooks {
         default: |object| {

@@ -1,5 +1,5 @@
-//! The author of a policy or a binding must be allowed to read its parameters: a message of the
-//! policy could show them.
+//! Checks that the author of an admission policy or binding may read its parameter objects, because
+//! the policy's messages could reveal their contents.
 
 use async_trait::async_trait;
 use schema::Value;
@@ -12,12 +12,13 @@ use crate::resources::admission_request::GROUP;
 use crate::status::{FieldErrors, FieldPath, Status};
 use crate::tables::read::text;
 
-/// Checks a policy's `paramKind`.
+/// Checks that the user may read all objects of a policy's `paramKind`.
 pub(super) struct PolicyAccess;
 
-/// Checks a binding's `paramRef`. Compat: on every update, also one that keeps it.
+/// Checks that the user may read the objects of a binding's `paramRef`. Compat: the check runs on
+/// every update, even if `paramRef` is unchanged.
 pub(super) struct BindingAccess {
-    /// The resource of its policies.
+    /// The plural resource name of the policies that the binding refers to.
     pub(super) policies: &'static str,
 }
 
@@ -67,7 +68,8 @@ impl Behaviour for BindingAccess {
         let policy = registry.newest(&policies, "", policy_name).await?.map(|it| it.value);
         let kind = policy.as_ref().and_then(ParameterKind::of_policy);
         let row = kind.as_ref().and_then(|kind| kind.resolve(registry).ok());
-        // What is not known yet may turn out to be anything.
+        // If the policy or its parameter kind does not exist yet, it could later refer to any
+        // resource, so require access to `*`.
         let objects = ActedOn {
             group: kind.as_ref().map_or("*", |kind| &kind.group),
             resource: row.as_ref().map_or("*", |row| row.plural()),
@@ -109,7 +111,7 @@ fn forbidden(field: &str, why: String) -> FieldErrors {
     errors
 }
 
-/// Compat: a user as Go prints one.
+/// Formats a user for an error message. Compat: the format is the one that Go prints.
 fn described(User { name, uid, groups, extra }: &User) -> String {
     let extra = extra.iter().map(|(key, values)| format!("{key}:[{}]", values.join(" ")));
     let mut extra: Vec<String> = extra.collect();

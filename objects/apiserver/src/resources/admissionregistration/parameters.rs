@@ -1,4 +1,4 @@
-//! Objects by which admission policies are set up.
+//! Validation of the references to the parameter objects that configure admission policies.
 
 use values::formats;
 
@@ -6,7 +6,7 @@ use crate::status::FieldErrors;
 use crate::validation::at::At;
 use crate::validation::checks;
 
-/// The kind of a policy's parameters.
+/// Validates a policy's `paramKind`.
 pub(super) fn kind(at: &At, errors: &mut FieldErrors) {
     let api_version = at.at("apiVersion");
     match api_version.text().split('/').collect::<Vec<_>>()[..] {
@@ -46,7 +46,7 @@ fn version(at: &At, version: &str, errors: &mut FieldErrors) {
     }
 }
 
-/// Which parameters a binding uses.
+/// Validates a binding's `paramRef`.
 pub(super) fn reference(at: &At, errors: &mut FieldErrors) {
     if !at.is_set() {
         return;

@@ -1,4 +1,4 @@
-//! ValidatingAdmissionPolicy: expressions that refuse writes.
+//! ValidatingAdmissionPolicy: CEL expressions that reject writes during admission.
 
 use cel_rules::admission::{AdmissionCompiler, Purpose};
 use schema::Value;
@@ -18,7 +18,7 @@ use crate::validation::checks;
 use crate::validation::conditions::conditions;
 use crate::validation::edit::{fill, with};
 
-/// What the server knows of ValidatingAdmissionPolicy.
+/// The definition of the ValidatingAdmissionPolicy kind.
 pub(crate) const KIND: Kind = Kind {
     hooks: Hooks {
         known_finalizers: false,
@@ -49,8 +49,9 @@ pub(super) fn default_policy(policy: &mut Value) {
     });
 }
 
-/// What both kinds of policies have: when, and for which requests.
-/// Returns a compiler that knows the policy's variables.
+/// Validates the fields that mutating and validating policies share: the failure policy, the
+/// parameter kind, the request matching and the variables. Returns a compiler in which the policy's
+/// variables are defined.
 pub(super) fn common(spec: &At, old: Option<&At>, errors: &mut FieldErrors) -> AdmissionCompiler {
     checks::required_one_of(&spec.at("failurePolicy"), errors, &["Fail", "Ignore"]);
     if spec.has("paramKind") {

@@ -1,4 +1,5 @@
-//! ValidatingAdmissionPolicyBinding: where such a policy is in force.
+//! ValidatingAdmissionPolicyBinding: selects the resources to which a ValidatingAdmissionPolicy
+//! applies.
 
 use std::collections::HashSet;
 
@@ -18,7 +19,7 @@ use crate::validation::at::At;
 use crate::validation::checks;
 use crate::validation::edit::with;
 
-/// What the server knows of ValidatingAdmissionPolicyBinding.
+/// The definition of the ValidatingAdmissionPolicyBinding kind.
 pub(crate) const KIND: Kind = Kind {
     hooks: Hooks {
         known_finalizers: false,
@@ -44,7 +45,8 @@ pub(super) fn default_binding(binding: &mut Value) {
     with(binding, "spec", |spec| default_match_resources(spec, "matchResources"));
 }
 
-/// What both kinds of bindings have: the policy, its parameters, and for which requests.
+/// Validates the fields that mutating and validating bindings share: `policyName`, `paramRef` and
+/// `matchResources`.
 pub(super) fn common(spec: &At, errors: &mut FieldErrors) {
     checks::required_format(&spec.at("policyName"), errors, formats::dns_subdomain);
     parameters::reference(&spec.at("paramRef"), errors);

@@ -1,4 +1,4 @@
-//! ValidatingWebhookConfiguration: webhooks that refuse writes.
+//! ValidatingWebhookConfiguration: webhooks that reject writes during admission.
 
 use super::webhooks::{COLUMNS, default_webhook, webhooks};
 use crate::registry::kind::{GENERIC, Hooks, Kind};
@@ -6,7 +6,7 @@ use crate::registry::rules::{Generation, ResourceRule};
 use crate::validation::edit::each;
 use crate::validation::metadata::NameRule;
 
-/// What the server knows of ValidatingWebhookConfiguration.
+/// The definition of the ValidatingWebhookConfiguration kind.
 pub(crate) const KIND: Kind = Kind {
     hooks: Hooks {
         name: NameRule::Subdomain,

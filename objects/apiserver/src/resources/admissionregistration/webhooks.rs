@@ -1,4 +1,4 @@
-//! Webhooks, as both of their configurations list them.
+//! Defaulting and validation of the webhooks in mutating and validating webhook configurations.
 
 use std::collections::HashSet;
 
@@ -67,7 +67,7 @@ pub(super) fn webhooks(object: &At, old: Option<&At>, errors: &mut FieldErrors) 
     });
 }
 
-/// The versions of the question that a webhook understands.
+/// Validates the list of review API versions that a webhook accepts.
 pub(in crate::resources) fn versions(versions: &At, errors: &mut FieldErrors) {
     if versions.is_empty() {
         return versions.required(errors, "must specify one of v1, v1beta1");
@@ -97,7 +97,8 @@ fn qualified(name: &At, errors: &mut FieldErrors) {
     }
 }
 
-/// Where a webhook outside of the cluster is asked: `https://HOST[/PATH]`.
+/// Validates the URL of a webhook outside the cluster, which must have the form
+/// `https://HOST[/PATH]`.
 fn address(at: &At, errors: &mut FieldErrors) {
     const FORM: &str = "desired format: https://host[/path]";
     if let Some(fault) = url::fault(at.text()) {
@@ -126,7 +127,7 @@ fn address(at: &At, errors: &mut FieldErrors) {
     }
 }
 
-/// Where a service is asked.
+/// Validates the URL path of a webhook's service reference.
 fn path(path: &At, errors: &mut FieldErrors) {
     let text = path.text();
     if matches!(text, "" | "/") {
@@ -135,7 +136,7 @@ fn path(path: &At, errors: &mut FieldErrors) {
     if !text.starts_with('/') {
         path.invalid(errors, "must start with a '/'");
     }
-    // Compat: the first letter is skipped, whatever it is.
+    // Compat: the first character is skipped even if it is not a slash.
     let mut letters = text.chars();
     letters.next();
     let parts = letters.as_str();
@@ -159,7 +160,7 @@ pub(in crate::resources) fn client(config: &At, errors: &mut FieldErrors) {
         address(&url, errors);
     }
     if service.is_set() {
-        // Compat: a missing name is reported as a missing namespace, and the other way round.
+        // Compat: a missing name is reported as a missing namespace, and vice versa.
         for (field, reported) in [("name", "namespace"), ("namespace", "name")] {
             if service.at(field).is_empty() {
                 service.at(reported).required(errors, "");

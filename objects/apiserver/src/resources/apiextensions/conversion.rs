@@ -1,7 +1,7 @@
-//! The conversion webhook of a definition: the call, and the checks of its answer.
+//! Calls the conversion webhook of a CustomResourceDefinition (CRD) and validates its response.
 //!
-//! Invariant: of an object's metadata a webhook changes labels and annotations, and nothing else.
-//! Compat: the messages are kube-apiserver's.
+//! Invariant: the only metadata that a webhook can change is an object's labels and annotations.
+//! Compat: the error messages are kube-apiserver's.
 
 use std::sync::Weak;
 use std::time::Duration;
@@ -23,23 +23,26 @@ use crate::validation::{checks, metadata};
 const KIND: &str = "ConversionReview";
 const V1: &str = "apiextensions.k8s.io/v1";
 const V1BETA1: &str = "apiextensions.k8s.io/v1beta1";
-/// The time is kube-apiserver's. An answer may be several times as large as the largest request.
+/// The limits of a conversion call. The timeout is kube-apiserver's. A response may be several
+/// times as large as the largest client request.
 const LIMITS: CallLimits =
     CallLimits { timeout: Duration::from_secs(30), answer_bytes_max: 16 * 1024 * 1024 };
 
-/// See the module's page.
+/// A client for the conversion webhook of one CRD.
 #[derive(Debug)]
 pub(super) struct ConversionWebhook {
-    /// Finds the endpoints of Services. It owns the row that owns this webhook.
+    /// The registry, used to resolve the endpoints of Services. The reference is weak because the
+    /// registry owns the resource that owns this webhook.
     registry: Weak<Registry>,
     destination: Result<Destination, CallError>,
-    /// The `apiVersion` of reviews; `None` if the webhook knows none of ours.
+    /// The `apiVersion` of the ConversionReviews to send, or `None` if the webhook accepts no
+    /// version that Engram supports.
     review: Option<&'static str>,
     caller: Caller,
 }
 
 impl ConversionWebhook {
-    /// Reads `spec.conversion.webhook` of a definition.
+    /// Creates the client from a CRD's `spec.conversion.webhook`.
     pub(super) fn new(webhook: &Value, registry: Weak<Registry>) -> Self {
         let mut versions = texts(webhook, "conversionReviewVersions").into_iter();
         let review = versions.find_map(|version| match version {
@@ -51,14 +54,16 @@ impl ConversionWebhook {
         Self { registry, destination, review, caller: Caller::default() }
     }
 
-    /// Returns the objects of a successful answer, unchecked.
+    /// Calls the webhook and returns the converted objects of a successful response, without
+    /// validating them.
     async fn call(&self, objects: &[Value], wanted: &str) -> Result<Vec<Value>, String> {
         let version = self.review.ok_or("no supported conversion review versions")?;
         let to = self.destination.as_ref().map_err(CallError::to_string)?;
         let registry = self.registry.upgrade().ok_or("the server is stopping")?;
         let uid = registry.seams().uid();
         let request = json!({"uid": uid, "desiredAPIVersion": wanted, "objects": objects});
-        // Compat: some webhooks fill in the empty response that they get.
+        // Compat: the review includes an empty response, because some webhooks fill in the response
+        // that they receive.
         let response = json!({"uid": "", "convertedObjects": null, "result": {"metadata": {}}});
         let review =
             json!({"kind": KIND, "apiVersion": version, "request": request, "response": response});
@@ -104,7 +109,7 @@ impl VersionConverter for ConversionWebhook {
     }
 }
 
-/// `example.com/v1, Kind=Widget`.
+/// Formats an object's type for error messages, for example `example.com/v1, Kind=Widget`.
 fn type_text(object: &Value) -> String {
     let api_version = text(object, "apiVersion");
     let slash = if api_version.contains('/') { "" } else { "/" };
@@ -122,7 +127,7 @@ fn decode_answer(answer: &CallAnswer) -> Result<Value, String> {
         ));
     }
     let read = if body.trim_ascii_start().starts_with(b"{") { decode::json } else { decode::yaml };
-    // An object stands three levels deep in its review.
+    // Objects are nested three levels deep in a ConversionReview, so allow that much more depth.
     let limits = Limits { depth_max: Limits::default().depth_max + 3, ..Limits::default() };
     let review = read(body, limits).map_err(|error| error.in_body())?.value;
     decode::type_meta(&review).map_err(|error| error.in_body())?;
@@ -130,7 +135,7 @@ fn decode_answer(answer: &CallAnswer) -> Result<Value, String> {
 }
 
 fn converted_objects(mut review: Value, version: &str, uid: &str) -> Result<Vec<Value>, String> {
-    // Compat: an answer in the old version need not name its type or the request.
+    // Compat: a v1beta1 response does not have to state its type or the UID of the request.
     let is_strict = version == V1;
     let (expected, got) = (format!("{version}, Kind={KIND}"), type_text(&review));
     if is_strict && expected != got {
@@ -173,7 +178,8 @@ fn check_identity(sent: &Value, new: &Value) -> Result<(), String> {
     Ok(())
 }
 
-/// Gives a converted object the metadata that was sent, with the webhook's labels and annotations.
+/// Restores the original metadata on a converted object, keeping only the webhook's labels and
+/// annotations.
 fn restore_metadata(mut sent: Value, new: &mut Value) -> Result<(), String> {
     let returned = new.get("metadata").filter(|metadata| metadata.is_object());
     let returned = returned.ok_or("missing metadata in converted object")?;
@@ -204,7 +210,7 @@ fn check_map(field: &str, map: &Value) -> Result<(), String> {
     let (root, mut errors) = (At::root(map), FieldErrors::new());
     match field {
         "labels" => checks::labels(&root.reported_as("metadata.labels").with(map), &mut errors),
-        // Compat: the path is in the singular.
+        // Compat: kube-apiserver reports this field path in the singular.
         _ => metadata::annotations(&root.reported_as("metadata.annotation").with(map), &mut errors),
     }
     errors.aggregate().map_or(Ok(()), Err)

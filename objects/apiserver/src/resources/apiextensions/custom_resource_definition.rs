@@ -1,4 +1,4 @@
-//! CustomResourceDefinition: a kind that users add.
+//! CustomResourceDefinition (CRD): a user-defined kind.
 
 use std::collections::HashSet;
 
@@ -17,7 +17,7 @@ use crate::validation::at::At;
 use crate::validation::checks;
 use crate::validation::edit::{fill, make, set, with};
 
-/// What the server knows of CustomResourceDefinition.
+/// The definition of the CustomResourceDefinition kind.
 pub(crate) const KIND: Kind = Kind {
     hooks: Hooks {
         known_finalizers: false,
@@ -62,7 +62,8 @@ fn default_definition(definition: &mut Value) {
     });
 }
 
-/// The version that new objects are stored in is one in which there are some, from now on.
+/// Adds the current storage version to `status.storedVersions`, because objects may be stored in
+/// that version from this point on.
 fn note_stored_version(definition: &mut Value) {
     let mut versions = items(definition, "spec.versions").iter();
     let stored = versions.find(|version| version["storage"] == true);
@@ -75,7 +76,8 @@ fn note_stored_version(definition: &mut Value) {
     }
 }
 
-/// Names, scope, versions with their schemas, and how one becomes another.
+/// Validates a CRD: its names, its scope, its versions with their schemas, and its conversion
+/// settings.
 fn definition(object: &At, old: Option<&At>, errors: &mut FieldErrors) {
     let spec = object.at("spec");
     let (group, names, name) = (spec.at("group"), spec.at("names"), object.at("metadata.name"));
@@ -146,7 +148,8 @@ fn names(names: &At, errors: &mut FieldErrors) {
     each("categories", errors);
 }
 
-/// Compat: the paths are those of the internal form.
+/// Validates `spec.conversion`. Compat: errors use the field paths of kube-apiserver's internal
+/// type.
 fn conversion(conversion: &At, errors: &mut FieldErrors) {
     checks::required_one_of(&conversion.at("strategy"), errors, &["None", "Webhook"]);
     let (webhook, client) = (conversion.at("webhook"), conversion.at("webhook.clientConfig"));
@@ -175,7 +178,8 @@ fn conversion(conversion: &At, errors: &mut FieldErrors) {
     }
 }
 
-/// Versions in which there are objects stay, until none is left in them.
+/// Validates `status.storedVersions`. A version must remain in the spec as long as objects may be
+/// stored in it.
 fn stored_versions(object: &At, errors: &mut FieldErrors) {
     let stored = object.at("status.storedVersions");
     if stored.is_empty() {
@@ -203,7 +207,7 @@ fn stored_versions(object: &At, errors: &mut FieldErrors) {
     }
 }
 
-/// What is part of where objects are kept.
+/// Rejects changes to the fields that determine where the custom objects are stored.
 fn unchanged(new: &At, old: &At, errors: &mut FieldErrors) {
     let is_established = holds(old.value, "Established");
     let fixed = ["spec.scope", "spec.names.kind"].into_iter().filter(|_| is_established);

@@ -1,4 +1,5 @@
-//! The first step of a definition's deletion: it is marked, and ends when its objects are gone.
+//! The first step of deleting a CRD: the CRD is marked for deletion, and is removed once its custom
+//! objects are gone.
 
 use jiff::Timestamp;
 use schema::Value;
@@ -10,7 +11,8 @@ use crate::registry::state::Current;
 use crate::registry::{DeleteOptions, ServedResource, object};
 use crate::status::Status;
 
-/// Deleting an already marked definition still waits for its objects.
+/// Marks a CRD for deletion. Deleting a CRD that is already marked still waits for its custom
+/// objects to be removed.
 pub(super) fn step(
     row: &ServedResource,
     options: &DeleteOptions,

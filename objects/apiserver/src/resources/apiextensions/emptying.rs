@@ -1,4 +1,4 @@
-//! Deletes the objects of a definition before the definition itself is removed.
+//! Deletes the custom objects of a CRD before the CRD itself is removed.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -13,15 +13,16 @@ use crate::registry::{DeleteOptions, ListOptions, Registry, ServedResource, Targ
 use crate::status::{Reason, Status};
 use crate::tables::read::{holds, text};
 
-/// When it is tried again after a failure.
+/// The delay before the cleanup is retried after a failure.
 const AGAIN: Duration = Duration::from_secs(1);
-/// How long it waits for an object to change before it reads the definition again.
+/// How long the cleanup waits for a custom object to change before it reads the CRD again.
 const QUIET_MAX: Duration = Duration::from_secs(5);
 
-/// Deletes all objects of a definition, waits until they are gone, and lets the definition go.
+/// Deletes all custom objects of a CRD, waits until they are gone, and then removes the CRD's
+/// cleanup finalizer.
 pub(super) async fn empty(registry: Arc<Registry>, name: String, uid: String) {
     while let Err(status) = step(&registry, &name, &uid).await {
-        // Another server does the same, and may be a step ahead.
+        // Conflicts are expected: other API servers run the same cleanup and may be a step ahead.
         if status.reason != Reason::Conflict {
             tracing::warn!(
                 name,
@@ -52,7 +53,7 @@ async fn step(registry: &Arc<Registry>, name: &str, uid: &str) -> Result<(), Sta
     say(registry, &row, &mut definition, done, true).await
 }
 
-/// The definition as it is stored, if it is still to be emptied.
+/// Returns the stored CRD if it is being deleted and still has the cleanup finalizer.
 async fn ending(
     registry: &Registry,
     row: &ServedResource,
@@ -90,11 +91,12 @@ async fn say(
     write_status(registry, row, definition.clone()).await
 }
 
-/// Deletes the objects, and waits for those that finalizers hold back.
+/// Deletes the CRD's custom objects, and waits for any that finalizers keep from being removed.
 async fn delete_all(registry: &Arc<Registry>, definition: &Value) -> Result<(), Status> {
     let (group, plural) = (text(definition, "spec.group"), text(definition, "spec.names.plural"));
     let catalogue = registry.catalogue();
-    // The stored version needs no conversion webhook, which may be gone already.
+    // Use the storage version, because it does not need the conversion webhook, which may already
+    // be gone.
     let is_stored =
         |row: &&Arc<ServedResource>| row.custom.as_ref().is_some_and(|it| it.is_stored());
     let Some(row) = catalogue.versions(group, plural).iter().find(is_stored) else { return Ok(()) };
@@ -120,7 +122,8 @@ async fn delete_all(registry: &Arc<Registry>, definition: &Value) -> Result<(), 
                 let (options, list) = (DeleteOptions::default(), ListOptions::default());
                 registry.delete_collection(&context(), &target, &options, &list).await?;
             }
-            // A change of the definition ends the cache that is followed here: begin again.
+            // A change to the CRD stops the cache that this loop follows, so start over if no event
+            // arrives in time.
             if tokio::time::timeout(QUIET_MAX, changed.notified()).await.is_err() {
                 return Err(Status::modified(group, plural, ""));
             }

@@ -1,7 +1,7 @@
-//! The conditions of a definition, and when it is served.
+//! Computes the accepted names and status conditions of a CRD, which decide whether it is served.
 //!
-//! Pure: the same definition and names in use give the same result on every server, so it does not
-//! matter which server writes it first.
+//! Pure: the same CRD and the same names in use give the same result on every server, so it does
+//! not matter which server writes the status first.
 
 use schema::Value;
 use schema::structural::{SchemaPath, checks};
@@ -15,14 +15,14 @@ use crate::tables::read::{condition, holds, items, text};
 use crate::validation::at::At;
 use crate::validation::url;
 
-/// Keeps a definition until its objects are gone.
+/// The finalizer that keeps a CRD until its custom objects are gone.
 pub(super) const FINALIZER: &str = "customresourcecleanup.apiextensions.k8s.io";
 const APPROVAL: &str = "api-approved.kubernetes.io";
 
-/// Type, status, reason and message.
+/// A status condition: its type, status, reason and message.
 pub(super) type Condition<'a> = (&'a str, &'a str, &'a str, &'a str);
 
-/// Writes down what names are accepted and which conditions hold.
+/// Updates the accepted names and the conditions in a CRD's status.
 pub(super) fn judge(definition: &mut Value, taken: &TakenNames, now: &str) {
     let (name, group) = (object::text(definition, "name"), text(definition, "spec.group"));
     let (asked, has) = (&definition["spec"]["names"], &definition["status"]["acceptedNames"]);
@@ -46,11 +46,11 @@ pub(super) fn judge(definition: &mut Value, taken: &TakenNames, now: &str) {
         let name = "KubernetesAPIApprovalPolicyConformant";
         set_condition(definition, (name, status, reason, &message), now);
     }
-    // An earlier release set this condition where a definition had a conversion webhook.
+    // Remove the condition that an earlier Engram release set on CRDs with a conversion webhook.
     set_or_remove(definition, "PartlyWithoutEffect", "", None, now);
 }
 
-/// Sets a condition that holds as long as there is something to say.
+/// Sets a condition to `True` if there is a message, and removes the condition otherwise.
 fn set_or_remove(
     definition: &mut Value,
     name: &str,
@@ -67,7 +67,7 @@ fn set_or_remove(
     }
 }
 
-/// Sets a condition; its time changes with its status alone.
+/// Sets a condition. Its `lastTransitionTime` changes only when its status changes.
 pub(super) fn set_condition(definition: &mut Value, condition: Condition<'_>, now: &str) {
     let (name, status, reason, message) = condition;
     let condition = json!({
@@ -80,7 +80,8 @@ pub(super) fn set_condition(definition: &mut Value, condition: Condition<'_>, no
     object::set_condition(definition, condition);
 }
 
-/// What is not structural in the schemas.
+/// Returns a message that lists the ways in which the CRD's schemas are not structural, or `None`
+/// if they are structural.
 fn structure(definition: &Value) -> Option<String> {
     let mut errors = FieldErrors::new();
     if definition["spec"]["preserveUnknownFields"] == true {
@@ -98,7 +99,8 @@ fn structure(definition: &Value) -> Option<String> {
     errors.aggregate()
 }
 
-/// Whether a group of Kubernetes itself was approved, with a reason and a message.
+/// Returns the status, reason and message of the API approval condition, or `None` if the CRD is
+/// not in a protected Kubernetes group.
 fn approval(definition: &Value) -> Option<(&'static str, &'static str, String)> {
     let group = text(definition, "spec.group");
     let is_own = |own: &str| {
@@ -126,7 +128,8 @@ fn approval(definition: &Value) -> Option<(&'static str, &'static str, String)> 
     })
 }
 
-/// A group of Kubernetes itself is approved, or said not to be.
+/// Validates that a CRD in a protected Kubernetes group has an annotation that marks it as approved
+/// or as unapproved.
 pub(super) fn check_approval(new: &At, old: Option<&At>, errors: &mut FieldErrors) {
     let Some((_, reason, message)) = approval(new.value) else { return };
     let before = old.and_then(|old| approval(old.value)).map(|(_, reason, _)| reason);
@@ -142,7 +145,8 @@ pub(super) fn check_approval(new: &At, old: Option<&At>, errors: &mut FieldError
     }
 }
 
-/// Whether a definition says already what a judgement would.
+/// Returns whether the stored CRD already has the accepted names and conditions that were computed
+/// for it.
 pub(super) fn is_judged(before: &Value, after: &Value) -> bool {
     let said = |definition: &Value| {
         let conditions = items(definition, "status.conditions").iter();
@@ -155,7 +159,7 @@ pub(super) fn is_judged(before: &Value, after: &Value) -> bool {
         && said(before) == said(after)
 }
 
-/// Whether a definition is being emptied.
+/// Returns whether a CRD is terminating, which means that its custom objects are being deleted.
 pub(super) fn is_ending(definition: &Value) -> bool {
     object::is_deleting(definition)
         || condition(items(definition, "status.conditions"), "Terminating")

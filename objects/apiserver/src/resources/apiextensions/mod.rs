@@ -1,4 +1,4 @@
-//! Validates definitions of custom resources and serves their resources.
+//! Validates CustomResourceDefinitions (CRDs) and serves the custom resources that they define.
 
 mod conversion;
 pub(super) mod custom_resource_definition;

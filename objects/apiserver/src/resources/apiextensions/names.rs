@@ -1,7 +1,7 @@
-//! The names that definitions have taken, so that two of one group never share one.
+//! Tracks the names that CRDs use, so that two CRDs in the same group never share a name.
 //!
-//! Invariant: the accepted names of definitions are in use; a definition keeps a name as long as it
-//! requests it. Must not know: the rest of a definition.
+//! Invariant: the accepted names of CRDs count as in use, and a CRD keeps a name as long as it
+//! requests that name. Must not know: any part of a CRD other than its names.
 
 use std::collections::{HashMap, HashSet};
 
@@ -11,28 +11,30 @@ use serde_json::json;
 use crate::status::{aggregated, quoted};
 use crate::tables::read::{text, texts};
 
-/// Which definition has which name.
+/// An index of the resource names and kind names that each CRD uses.
 #[derive(Debug, Default)]
 pub(super) struct TakenNames {
-    /// By group, then by name.
+    /// The owners of resource names, keyed by group and then by name.
     resources: HashMap<String, Owners>,
     kinds: HashMap<String, Owners>,
-    /// The names of both sorts that each definition has.
+    /// The resource names and kind names of each CRD.
     by_definition: HashMap<String, Vec<String>>,
 }
 
-/// Definitions by a name that they have; two have one for a moment, when two servers accept it.
+/// The CRDs that use each name. Two CRDs can briefly share a name if two servers accept it
+/// concurrently.
 type Owners = HashMap<String, HashSet<String>>;
 
-/// The accepted names of a definition, and the conflicts of the others.
+/// The names that are accepted for a CRD, and the conflict that blocks its other requested names,
+/// if any.
 pub(super) struct Acceptance {
     pub(super) names: Value,
-    /// A word and a sentence.
+    /// The reason and message of the name conflict, if there is a conflict.
     pub(super) conflict: Option<(&'static str, String)>,
 }
 
 impl TakenNames {
-    /// The names that a definition was accepted with are its own, and no others any more.
+    /// Records a CRD's accepted names, and releases the names that it used before.
     pub(super) fn put(&mut self, definition: &str, group: &str, names: &Value) {
         self.remove(definition, group);
         let own = self.by_definition.entry(definition.to_owned()).or_default();
@@ -52,7 +54,7 @@ impl TakenNames {
         }
     }
 
-    /// The definition has no names any more.
+    /// Releases all names of a CRD.
     pub(super) fn remove(&mut self, definition: &str, group: &str) {
         let own = self.by_definition.remove(definition).unwrap_or_default();
         for owners in [&mut self.resources, &mut self.kinds] {
@@ -70,7 +72,8 @@ impl TakenNames {
         }
     }
 
-    /// Judges the names that a definition asks for, by those that it has.
+    /// Decides which of the names that a CRD requests are accepted, given the names that it already
+    /// has.
     pub(super) fn judge(
         &self,
         definition: &str,

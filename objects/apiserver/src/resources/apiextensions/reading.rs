@@ -1,4 +1,4 @@
-//! What is served for a definition.
+//! Builds the served resource, with its schemas and rules, from a CRD.
 
 use std::borrow::Cow;
 use std::collections::HashMap;
@@ -21,7 +21,7 @@ use crate::registry::{CustomResource, Registry};
 use crate::tables::CustomColumn;
 use crate::tables::read::{items, text, texts};
 
-/// All verbs, as discovery names them.
+/// The verbs of a custom resource, as listed in discovery.
 const VERBS: [&str; 8] =
     ["delete", "deletecollection", "get", "list", "patch", "create", "update", "watch"];
 
@@ -34,10 +34,10 @@ pub(super) enum UnservableDefinition {
     Schema(schema::structural::UnsupportedSchema),
 }
 
-/// Reads a definition whose names are accepted.
+/// Builds the custom resource for a CRD whose names are accepted.
 ///
-/// *Errors*: a schema that cannot be read, or a definition without a stored version: both were
-/// stored before definitions were judged.
+/// *Errors*: a schema cannot be parsed, or the CRD has no storage version. Both occur only in CRDs
+/// that were stored before CRDs were validated.
 pub(super) fn custom_resource(
     registry: &Arc<Registry>,
     definition: &Value,
@@ -112,7 +112,8 @@ fn all_versions(
     })
 }
 
-/// Definitions that were created through `v1beta1` have this by default.
+/// Returns whether the CRD sets `spec.preserveUnknownFields`, which is the default for CRDs created
+/// through `v1beta1`.
 pub(super) fn preserves_unknown_fields(definition: &Value) -> bool {
     definition["spec"]["preserveUnknownFields"] == true
 }
@@ -121,8 +122,8 @@ pub(super) fn has_schema(version: &Value) -> bool {
     version["schema"]["openAPIV3Schema"].is_object()
 }
 
-/// Returns the schema that validates and describes a version. If nothing is pruned, the schema says
-/// so, and clients accept unknown fields.
+/// Returns the schema that validates and describes a version. If pruning is off, the schema is
+/// marked as preserving unknown fields, so that clients accept such fields.
 fn served_schema<'a>(definition: &Value, version: &'a Value) -> Cow<'a, Value> {
     let schema = &version["schema"]["openAPIV3Schema"];
     if has_schema(version) && !preserves_unknown_fields(definition) {
@@ -203,7 +204,7 @@ fn facts(definition: &Value, version: &Value, stored: &str) -> ResourceFacts {
     }
 }
 
-/// A hash that lets clients detect a change of the storage version.
+/// Computes the hash that lets clients detect a change of the storage version.
 fn storage_hash(group: &str, version: &str, kind: &str) -> String {
     let hash = Sha256::digest(format!("{group}/{version}/{kind}"));
     STANDARD.encode(&hash[..8])

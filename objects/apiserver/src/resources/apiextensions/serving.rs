@@ -1,9 +1,9 @@
-//! Serves what definitions describe.
+//! The controller that serves the custom resources defined by CRDs.
 //!
-//! Every API server watches and checks the definitions, serves those whose names are accepted, and
-//! writes their status. Order: a server serves a kind before it reports that.
-//! Invariant: definitions that arrive during a round form the next batch, and the catalogue changes
-//! once per batch, so the cost is linear in their number.
+//! Every API server watches and checks the CRDs, serves each CRD whose names are accepted, and
+//! writes the CRD's status. Order: a server starts serving a kind before it reports the kind as
+//! established. Invariant: CRDs that arrive while a batch is processed form the next batch, and the
+//! catalogue changes once per batch, so the cost is linear in the number of CRDs.
 
 use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
@@ -27,12 +27,12 @@ use crate::registry::{
 use crate::status::{Reason, Status};
 use crate::tables::read::{holds, text};
 
-/// How many judgements are written down at once.
+/// The maximum number of concurrent CRD status writes.
 const WRITES: usize = 16;
-/// When a judgement is written down again that could not be.
+/// The delay before a failed CRD status write is retried.
 const AGAIN: Duration = Duration::from_secs(1);
 
-/// Serves definitions for ever; says when those that are there are served.
+/// Runs the CRD controller forever. Signals `ready` once all existing CRDs are served.
 pub(crate) async fn keep(registry: Arc<Registry>, ready: oneshot::Sender<()>) {
     let Some(row) = definitions(&registry) else { return };
     let (news, changed) = (Mutex::new(Vec::new()), Notify::new());
@@ -61,12 +61,13 @@ pub(crate) async fn keep(registry: Arc<Registry>, ready: oneshot::Sender<()>) {
     tokio::join!(follow, serve);
 }
 
-/// The row of the definitions.
+/// Returns the served resource for CustomResourceDefinitions.
 pub(super) fn definitions(registry: &Registry) -> Option<Arc<ServedResource>> {
     registry.resource("apiextensions.k8s.io", "v1", "customresourcedefinitions")
 }
 
-/// Writes the status of a definition over the version that it was made from.
+/// Writes the status of a CRD, on condition that the CRD still has the resourceVersion from which
+/// the status was computed.
 pub(super) async fn write_status(
     registry: &Registry,
     row: &Arc<ServedResource>,
@@ -82,7 +83,7 @@ pub(super) async fn write_status(
     registry.update(&context(), &target, input, &UpdateOptions::default()).await.map(drop)
 }
 
-/// The server itself asks.
+/// Returns the context for requests that the API server itself makes.
 pub(super) fn context() -> RequestContext {
     RequestContext {
         user: Arc::new(User::named("system:apiserver", MASTERS)),
@@ -91,13 +92,13 @@ pub(super) fn context() -> RequestContext {
     }
 }
 
-/// The definitions that there are, and what is served for them.
+/// The state of the CRD controller: the known CRDs and the resources served for them.
 struct Definitions {
     registry: Arc<Registry>,
     row: Arc<ServedResource>,
     known: HashMap<String, KnownDefinition>,
     names: TakenNames,
-    /// Definitions whose status could not be written.
+    /// The names of the CRDs whose status could not be written.
     unsaid: Vec<String>,
     emptying: JoinSet<()>,
 }
@@ -105,9 +106,9 @@ struct Definitions {
 struct KnownDefinition {
     object: Arc<Object>,
     group: String,
-    /// Whether a name that it asks for was taken.
+    /// Whether another CRD uses a name that this CRD requests.
     has_conflict: bool,
-    /// What is served for it, and of what that was made.
+    /// The schema served for the CRD, and a digest of the CRD fields from which it was built.
     served: Option<(Arc<Schema>, [u8; 32])>,
     is_emptied: bool,
 }
@@ -118,7 +119,8 @@ impl Definitions {
         Self { registry, row, known, names, unsaid, emptying: JoinSet::new() }
     }
 
-    /// Takes over what changed, serves it, and returns what is to be written down.
+    /// Applies a batch of CRD events, updates the served resources, and returns the CRDs whose
+    /// status must be written.
     fn take_over(&mut self, news: Vec<FollowEvent>) -> Vec<Value> {
         let mut changed: BTreeMap<String, Option<Arc<Object>>> = BTreeMap::new();
         for name in std::mem::take(&mut self.unsaid) {
@@ -143,7 +145,7 @@ impl Definitions {
         let mut judged: Vec<Value> = Vec::new();
         let mut objects: Vec<Arc<Object>> =
             there.into_iter().filter_map(|(_, object)| object).collect();
-        // Order: older definitions get their names first.
+        // Order: older CRDs get their names first.
         objects.sort_by_key(|object| object.revision());
         loop {
             for object in objects {
@@ -163,7 +165,7 @@ impl Definitions {
         judged
     }
 
-    /// Forgets a definition; its group, whose names others may take now.
+    /// Forgets a CRD and returns its group, in which other CRDs may claim the released names.
     fn remove(&mut self, name: &str, exchange: &mut Exchange) -> Option<String> {
         let known = self.known.remove(name)?;
         self.names.remove(name, &known.group);
@@ -171,7 +173,8 @@ impl Definitions {
         Some(known.group)
     }
 
-    /// Judges a definition; what is to be written down, if it does not say so already.
+    /// Computes a CRD's status and updates its served resource. Returns the updated CRD if its
+    /// stored status is out of date.
     fn put(
         &mut self,
         object: &Arc<Object>,
@@ -202,7 +205,7 @@ impl Definitions {
         known.has_conflict = !holds(&after, "NamesAccepted");
         serve(&self.registry, known, &after, exchange);
         let is_held = object::finalizers(&after).contains(&judgement::FINALIZER);
-        // A restore of the store may undo a deletion.
+        // Restoring the store from a backup may undo a deletion.
         known.is_emptied &= object::is_deleting(&after);
         if object::is_deleting(&after) && is_held && !known.is_emptied {
             known.is_emptied = true;
@@ -217,7 +220,8 @@ impl Definitions {
         let write = |definition: Value| async move {
             let name = object::text(&definition, "name").to_owned();
             let written = write_status(registry, row, definition).await;
-            // A conflict or a deletion arrives as another change, which is handled then.
+            // Conflict and NotFound need no retry: the change that caused them arrives as another
+            // event.
             let is_lost =
                 |status: &Status| !matches!(status.reason, Reason::Conflict | Reason::NotFound);
             written.err().filter(is_lost).map(|status| {
@@ -239,14 +243,16 @@ fn named(object: Arc<Object>) -> (String, Option<Arc<Object>>) {
     (object.name().to_owned(), Some(object))
 }
 
-/// What is no longer served, and what is in its place.
+/// A pending change to the catalogue: the schemas to stop serving, and the resources to serve
+/// instead.
 #[derive(Default)]
 struct Exchange {
     old: Vec<Arc<Schema>>,
     new: Vec<CustomResource>,
 }
 
-/// Serves a definition, unless it is served as it is.
+/// Adds the changes needed to serve a CRD to `exchange`, unless the CRD is already served in its
+/// current form.
 fn serve(
     registry: &Arc<Registry>,
     known: &mut KnownDefinition,

@@ -1,5 +1,4 @@
-//! Definitions over the storage in memory: served, refused names, emptied, there again after a
-//! restart.
+//! Tests of CRDs on in-memory storage: serving, name conflicts, cleanup on deletion, and restarts.
 
 mod conversion;
 mod stored;
@@ -25,7 +24,7 @@ use crate::tables::read::holds;
 
 const PATIENCE: Duration = Duration::from_secs(60);
 
-/// A server without its door.
+/// An API server without its HTTP listener.
 struct Server {
     registry: Arc<Registry>,
     keeping: JoinHandle<()>,
@@ -47,7 +46,7 @@ impl Server {
         Self { registry, keeping }
     }
 
-    /// `group/version/plural name subresource`, in the namespace `default`.
+    /// Parses `group/version/plural name subresource` into a target in the namespace `default`.
     fn target(&self, path: &str) -> Target {
         let mut words = path.split(' ');
         let mut parts = words.next().unwrap_or_default().split('/');
@@ -95,7 +94,7 @@ impl Server {
         read(&self.registry.delete(&context(), &self.target(path), &options).await?)
     }
 
-    /// Waits until a definition is so; `None` for one that is gone.
+    /// Waits until a CRD satisfies the predicate, which receives `None` if the CRD does not exist.
     async fn wait(&self, name: &str, is_so: impl Fn(Option<&Value>) -> bool) -> Option<Value> {
         let row = serving::definitions(&self.registry).expect("it is built in");
         let changed = tokio::sync::Notify::new();
@@ -260,7 +259,8 @@ async fn rules_of_a_definition_hold_for_its_objects() {
     assert_eq!(refusal, wanted);
 }
 
-/// Each server judges what came together at once: the catalogue is not made again for every one.
+/// Each server processes CRDs that arrive together as one batch, so the catalogue is not rebuilt
+/// for every CRD.
 #[tokio::test]
 async fn a_thousand_definitions_are_served() {
     let (storage, server) = with_default().await;

@@ -1,4 +1,5 @@
-//! The versions of a definition: their schemas, subresources, columns and selectable fields.
+//! Validation of the versions of a CRD: their schemas, subresources, printer columns and selectable
+//! fields.
 
 use std::collections::HashSet;
 
@@ -17,9 +18,9 @@ const COLUMN_TYPES: &str = "boolean,date,integer,number,string";
 const COLUMN_FORMATS: &str = "byte,date,date-time,double,float,int32,int64,password";
 const SELECTABLE_MAX: usize = 8;
 
-/// What is wrong with the versions of a definition, which may replace an old one.
+/// Validates the versions of a CRD. `old` is the stored CRD in an update.
 ///
-/// Compat: a schema that did not change is not judged again: what was stored stays acceptable.
+/// Compat: an unchanged schema is not validated again, so a stored CRD remains valid.
 pub(super) fn check(spec: &At, old: Option<&At>, errors: &mut FieldErrors) {
     let versions = spec.at("versions");
     require_schemas(spec, old, errors);
@@ -54,7 +55,8 @@ pub(super) fn check(spec: &At, old: Option<&At>, errors: &mut FieldErrors) {
     }
 }
 
-/// Compat: a definition that was stored without a schema may stay so, unless it prunes.
+/// Requires a schema for every version. Compat: a CRD that was stored without a schema may remain
+/// so, unless pruning is enabled.
 fn require_schemas(spec: &At, old: Option<&At>, errors: &mut FieldErrors) {
     let had_all = old.is_none_or(|old| items(old.value, "spec.versions").iter().all(has_schema));
     let prunes = !spec.at("preserveUnknownFields").flag();
@@ -68,13 +70,13 @@ fn require_schemas(spec: &At, old: Option<&At>, errors: &mut FieldErrors) {
     }
 }
 
-/// Whether an update turns pruning on. An unchanged schema must then be checked too: one that is
-/// not structural would prune fields that it seems to describe.
+/// Returns whether an update enables pruning. Even an unchanged schema must then be validated,
+/// because a non-structural schema would prune fields that it appears to describe.
 fn starts_pruning(spec: &At, old: &At) -> bool {
     preserves_unknown_fields(old.value) && !spec.at("preserveUnknownFields").flag()
 }
 
-/// What all versions say alike.
+/// Validates the parts that are identical in all versions of a CRD.
 pub(super) fn check_common(spec: &At, old: Option<&At>, errors: &mut FieldErrors) {
     let Some(first) = spec.value["versions"].get(0) else { return };
     let old = old.filter(|old| !starts_pruning(spec, old));
@@ -85,8 +87,9 @@ pub(super) fn check_common(spec: &At, old: Option<&At>, errors: &mut FieldErrors
     }
 }
 
-/// A part of a version. Compat: the internal form says what all versions say alike once, beside
-/// them, and that is where faults are found.
+/// A per-version part of a CRD, such as the schema. Compat: if the part is identical in all
+/// versions, kube-apiserver's internal type holds it once at the top level of the spec, and errors
+/// are reported at that path.
 struct VersionPart {
     own: &'static str,
     common: &'static str,
@@ -113,7 +116,7 @@ const PARTS: [VersionPart; 4] = [
 ];
 
 impl VersionPart {
-    /// The parts in which versions differ.
+    /// Returns the parts that are not identical in all versions.
     fn each_own(spec: &At) -> impl Iterator<Item = &'static Self> {
         PARTS.iter().filter(|part| !part.is_common(spec))
     }
@@ -141,13 +144,15 @@ fn schema(place: &At, version: &Value, before: Option<&Value>, errors: &mut Fiel
     let path = place.path();
     let faults = schemas::check(&SchemaPath::Root(&path), place.value, has_status);
     if faults.is_empty() {
-        // Expressions get their types from the schema, so it comes first.
+        // CEL rules get their types from the schema, so they are checked only if the schema is
+        // valid.
         check_rules(place.value, &path).into_iter().for_each(|fault| errors.push(fault.into()));
     }
     faults.into_iter().for_each(|fault| errors.push(fault.into()));
 }
 
-/// The versions as the real one shows its internal form, where they have nothing of their own.
+/// Formats the versions for an error message as kube-apiserver prints its internal type when the
+/// versions have no per-version parts.
 fn shown(versions: &At) -> BadValue {
     let one = |version: At| {
         let (name, flag) = (version.at("name"), |name| version.at(name).flag());
@@ -192,7 +197,8 @@ fn deprecation(version: &At, errors: &mut FieldErrors) {
     }
 }
 
-/// A path of members with dots between them.
+/// Validates a simple JSON path, which consists of field names that each follow a dot. Returns
+/// whether the path is valid.
 fn simple_path(path: &At, errors: &mut FieldErrors) -> bool {
     if path.text().starts_with('.') {
         return true;
@@ -242,7 +248,7 @@ fn column(column: &At, errors: &mut FieldErrors) {
     if !format.is_empty() && !COLUMN_FORMATS.split(',').any(|known| known == format.text()) {
         format.invalid(errors, format!("must be one of {COLUMN_FORMATS}"));
     }
-    // Compat: the path is that of the internal form.
+    // Compat: errors use the field path of kube-apiserver's internal type.
     let (path, place) = (column.at("jsonPath"), column.reported_as("JSONPath"));
     let place = place.with(path.value);
     if path.is_empty() {
@@ -286,7 +292,7 @@ fn selectable(fields: &At, version: &Value, before: Option<&Value>, errors: &mut
     }
 }
 
-/// Warnings about newly added parts of a definition that have no effect.
+/// Returns warnings about newly added parts of a CRD that have no effect.
 pub(super) fn warnings(new: &Value, old: Option<&Value>) -> Vec<String> {
     let mut found = of_schemas(new);
     let before = old.map(of_schemas).unwrap_or_default();

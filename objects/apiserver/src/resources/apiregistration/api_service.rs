@@ -1,4 +1,4 @@
-//! APIService: who serves a group version.
+//! APIService: registers the server that serves an API group version.
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
@@ -15,7 +15,7 @@ use crate::validation::at::At;
 use crate::validation::checks;
 use crate::validation::edit::{fill, set, with};
 
-/// What the server knows of APIService.
+/// The definition of the APIService kind.
 pub(crate) const KIND: Kind = Kind {
     hooks: Hooks {
         known_finalizers: false,
@@ -34,7 +34,8 @@ pub(crate) const KIND: Kind = Kind {
     ..Kind::of("apiregistration.k8s.io", "APIService")
 };
 
-/// What this server serves itself is there from the start.
+/// Marks a local APIService as available on creation, because this server serves its group version
+/// itself.
 fn be_available(service: &mut Value) {
     if !at(service, "spec.service").is_null() {
         return;
@@ -44,7 +45,7 @@ fn be_available(service: &mut Value) {
     set(service, "status", json!({ "conditions": [condition] }));
 }
 
-/// The condition of an APIService that names no Service.
+/// Returns the `Available` condition of a local APIService, which references no Service.
 pub(super) fn local_condition() -> Value {
     json!({
         "type": "Available",

@@ -1,7 +1,8 @@
-//! Checks one extension server again and again, and keeps the condition `Available` true to it.
+//! Periodically checks one extension API server and keeps the `Available` condition of its
+//! APIService up to date.
 //!
-//! Order: requests are passed on and discovery lists the resources before the condition says so.
-//! Compat: reasons and messages are kube-aggregator's.
+//! Order: requests are proxied and discovery lists the resources before the condition reports the
+//! server as available. Compat: the reasons and messages are kube-aggregator's.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -19,16 +20,18 @@ use crate::status::quoted;
 use crate::tables::read::{items, text};
 
 pub(super) const SERVICE_LABEL: &str = "kubernetes.io/service-name";
-/// Between two checks of a server that works.
+/// The interval between checks of a healthy extension server.
 const INTERVAL: Duration = Duration::from_secs(30);
-/// After a failure; the time doubles from the first to the last.
+/// The first and the longest delay before a failed check is retried. The delay doubles after each
+/// failure.
 const RETRY_FIRST: Duration = Duration::from_millis(50);
 const RETRY_LAST: Duration = Duration::from_secs(10);
 
-/// Why a server cannot be reached: a word, and a sentence.
+/// The reason and message that explain why an extension server is unavailable.
 type Obstacle = (&'static str, String);
 
-/// Runs for ever; `wake` asks for a check before its time.
+/// Checks the extension server forever. A notification on `wake` triggers a check ahead of
+/// schedule.
 pub(super) async fn keep(
     registry: Arc<Registry>,
     aggregator: Arc<Aggregator>,
@@ -62,7 +65,8 @@ pub(super) async fn keep(
     }
 }
 
-/// Returns whether the APIService has the condition now.
+/// Writes the `Available` condition, and returns whether the APIService has that condition
+/// afterwards.
 async fn write_condition(
     registry: &Registry,
     server: &ExtensionServer,
@@ -71,7 +75,8 @@ async fn write_condition(
     let Some(objects) = SystemObjects::of(registry, REGISTRATION_GROUP, "apiservices") else {
         return false;
     };
-    // Not from the cache, which may still lack the condition of the check before.
+    // Use a consistent read, because the cache may not yet contain the condition from the previous
+    // check.
     let name = format!("{}.{}", server.version, server.group);
     let Ok(Some(object)) = objects.cache().get(None, &name, None).await else { return false };
     let Ok(object) = serde_json::from_slice(&object.json()) else { return false };

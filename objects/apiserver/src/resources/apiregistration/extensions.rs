@@ -1,7 +1,8 @@
-//! Keeps the aggregator's table equal to the APIServices that name a Service.
+//! Keeps the aggregator's table of extension servers in sync with the APIServices that reference a
+//! Service.
 //!
-//! Invariant: each of them is checked by a task of its own, so that a server that hangs delays no
-//! other's check.
+//! Invariant: each extension server is checked by its own task, so a hung server does not delay the
+//! checks of other servers.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -22,7 +23,7 @@ use crate::registry::Registry;
 use crate::registry::system_objects::SystemObjects;
 use crate::tables::read::{holds, integer, text};
 
-/// The task that checks one server; it ends when this is dropped.
+/// The task that checks one extension server. Dropping this value aborts the task.
 struct CheckTask {
     uid: String,
     spec: Value,
@@ -42,7 +43,8 @@ struct CheckTasks {
     by_name: Mutex<HashMap<String, CheckTask>>,
 }
 
-/// Runs for ever. `ready` is sent when the table has the APIServices that were there at the start.
+/// Keeps the aggregator's table in sync forever. Signals `ready` once the table contains the
+/// APIServices that existed at startup.
 pub(crate) async fn keep(
     registry: Arc<Registry>,
     aggregator: Arc<Aggregator>,
@@ -90,7 +92,8 @@ impl CheckTasks {
     fn put(&self, object: &Object) {
         let value: Value = serde_json::from_slice(&object.json()).unwrap_or_default();
         let (name, uid, spec) = (object.name(), object.uid(), &value["spec"]);
-        // These two groups stay local, or an operator could not remove a wrong APIService.
+        // The core group and `apiregistration.k8s.io` always stay local. Otherwise an operator
+        // could not remove a misconfigured APIService.
         if spec["service"].is_null() || matches!(text(spec, "group"), "" | REGISTRATION_GROUP) {
             return self.remove(name);
         }
@@ -113,7 +116,8 @@ impl CheckTasks {
         }
     }
 
-    /// Until its first check it counts as it did before, or as its condition says.
+    /// Builds the aggregator's entry for an APIService. Until its first check, the entry keeps its
+    /// previous findings, or else takes its availability from the stored condition.
     fn extension(&self, name: &str, object: &Value) -> Extension {
         let spec = &object["spec"];
         let service = ServicePort {
@@ -135,7 +139,7 @@ impl CheckTasks {
         Extension { server: Arc::new(server), priorities, findings: before.unwrap_or_else(stated) }
     }
 
-    /// Has the servers checked at once whose Service or endpoints changed.
+    /// Triggers an immediate check of the extension servers whose Service or endpoints changed.
     fn wake(&self, change: &FollowEvent, service_of: fn(&Object) -> &str) {
         let concerns = |task: &&CheckTask| match change {
             FollowEvent::All(_) => true,

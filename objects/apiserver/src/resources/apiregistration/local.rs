@@ -1,7 +1,7 @@
-//! The APIServices of the group versions that this server serves itself.
+//! Maintains the APIServices for the group versions that this server serves itself.
 //!
-//! Invariant: the spec of an APIService without the label of automatic management is never changed,
-//! and such an object is never deleted.
+//! Invariant: an APIService without the `automanaged` label is never deleted, and its spec is never
+//! changed.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -18,12 +18,13 @@ use crate::cache::{ByName, Mirror};
 use crate::registry::Registry;
 use crate::registry::system_objects::{SystemObjects, SystemWrite};
 
-/// `onstart` for built-in groups, `true` for those of custom resources.
+/// The label of automatically managed APIServices. Its value is `onstart` for built-in groups and
+/// `true` for the groups of custom resources.
 const MANAGED_LABEL: &str = "kube-aggregator.kubernetes.io/automanaged";
-/// Between two rounds, so that a thousand new definitions need few of them.
+/// The pause between two sync rounds, so that a thousand new CRDs are handled in a few rounds.
 const PAUSE: Duration = Duration::from_millis(200);
 
-/// The little that is read of a CustomResourceDefinition.
+/// The few fields of a CustomResourceDefinition that this controller reads.
 #[derive(Deserialize)]
 struct DefinitionOutline {
     spec: GroupOutline,
@@ -41,7 +42,7 @@ struct VersionOutline {
     served: bool,
 }
 
-/// Runs for ever.
+/// Keeps the local APIServices in sync with the served group versions, forever.
 pub(crate) async fn keep(registry: Arc<Registry>) {
     let (Some(objects), Some(definitions)) = (
         SystemObjects::of(&registry, REGISTRATION_GROUP, "apiservices"),

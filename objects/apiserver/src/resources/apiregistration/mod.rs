@@ -1,4 +1,4 @@
-//! The kinds of the group `apiregistration.k8s.io`.
+//! The kinds of the API group `apiregistration.k8s.io`.
 
 pub(crate) mod api_service;
 mod availability;

@@ -1,4 +1,4 @@
-//! Columns that the tables of several workloads share.
+//! Table columns that several workload kinds share.
 
 use serde_json::json;
 

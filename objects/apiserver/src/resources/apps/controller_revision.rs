@@ -1,4 +1,4 @@
-//! ControllerRevision: an older state of a workload, kept to go back to.
+//! ControllerRevision: a snapshot of a workload's state, kept for rollbacks.
 
 use schema::Value;
 use serde_json::json;
@@ -12,7 +12,7 @@ use crate::validation::at::At;
 use crate::validation::checks;
 use crate::validation::metadata::NameRule;
 
-/// What the server knows of ControllerRevision.
+/// The definition of the ControllerRevision kind.
 pub(crate) const KIND: Kind = Kind {
     hooks: Hooks {
         name: NameRule::Subdomain,
@@ -49,7 +49,7 @@ const COLUMNS: Printer = Printer::of(&[
     AGE,
 ]);
 
-/// An owner as `kind.group/name`, in lower case except for the name.
+/// Formats an owner reference as `kind.group/name`, in lower case except for the name.
 fn reference(owner: &Value) -> String {
     let group = text(owner, "apiVersion").split_once('/').map(|(group, _)| group);
     let kind = match group {

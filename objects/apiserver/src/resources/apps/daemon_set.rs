@@ -1,4 +1,4 @@
-//! DaemonSet: one pod of a template on every node that fits.
+//! DaemonSet: runs one pod from a template on every eligible node.
 
 use schema::Value;
 use serde_json::json;
@@ -18,7 +18,7 @@ use crate::validation::checks;
 use crate::validation::edit::{self, fill, fill_zero, make, set};
 use crate::validation::metadata::NameRule;
 
-/// What the server knows of DaemonSet.
+/// The definition of the DaemonSet kind.
 pub(crate) const KIND: Kind = Kind {
     hooks: Hooks {
         name: NameRule::Subdomain,
@@ -45,7 +45,8 @@ pub(crate) const KIND: Kind = Kind {
     ..Kind::of("apps", "DaemonSet")
 };
 
-/// Where the counter of template changes, a field of older versions, still stands.
+/// The annotation that holds the template generation, a counter of template changes that was a
+/// field in older API versions.
 const TEMPLATE_GENERATION: &str = "deprecated.daemonset.template.generation";
 
 fn default(object: &mut Value) {

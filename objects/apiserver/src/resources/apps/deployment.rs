@@ -1,4 +1,4 @@
-//! Deployment: replicas of a template, replaced step by step when the template changes.
+//! Deployment: replicas of a pod template, which are gradually replaced when the template changes.
 
 use schema::Value;
 use serde_json::json;
@@ -19,7 +19,7 @@ use crate::validation::checks;
 use crate::validation::edit::{self, fill, fill_zero, make};
 use crate::validation::metadata::NameRule;
 
-/// What the server knows of Deployment.
+/// The definition of the Deployment kind.
 pub(crate) const KIND: Kind = Kind {
     hooks: Hooks {
         name: NameRule::Subdomain,

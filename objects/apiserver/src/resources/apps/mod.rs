@@ -1,4 +1,4 @@
-//! The kinds of the group `apps`.
+//! The kinds of the API group `apps`.
 
 pub(crate) mod columns;
 pub(crate) mod controller_revision;

@@ -1,4 +1,4 @@
-//! ReplicaSet: that many pods of one template.
+//! ReplicaSet: maintains a given number of pods from one template.
 
 use schema::Value;
 
@@ -15,7 +15,7 @@ use crate::validation::checks;
 use crate::validation::edit::{self, fill, make};
 use crate::validation::metadata::NameRule;
 
-/// What the server knows of ReplicaSet.
+/// The definition of the ReplicaSet kind.
 pub(crate) const KIND: Kind = Kind {
     hooks: Hooks {
         name: NameRule::Subdomain,
@@ -46,7 +46,7 @@ fn default(object: &mut Value) {
 fn spec(spec: &At, errors: &mut FieldErrors) {
     checks::non_negative(&spec.at("replicas"), errors);
     checks::non_negative(&spec.at("minReadySeconds"), errors);
-    // Compat: the words name a deployment here too.
+    // Compat: kube-apiserver's error message mentions "deployment" for a ReplicaSet too.
     selector_and_template(spec, "deployment", errors);
 }
 

@@ -1,4 +1,5 @@
-//! Counts of pods in specs and statuses: numbers, percentages, parts of all replicas.
+//! Validation of pod counts in workload specs and statuses: numbers, percentages, and counts that
+//! are a subset of all replicas.
 
 use values::formats;
 
@@ -8,14 +9,15 @@ use crate::validation::checks;
 
 pub(super) const BEYOND_REPLICAS: &str = "cannot be greater than status.replicas";
 
-/// Counts of a status are not negative.
+/// Validates that the given counts in a status are not negative.
 pub(crate) fn counts(status: &At, fields: &[&'static str], errors: &mut FieldErrors) {
     for field in fields {
         checks::non_negative(&status.at(field), errors);
     }
 }
 
-/// No count is greater than that of all replicas, and what is available is ready.
+/// Validates that none of the given counts exceeds `replicas`, and that `availableReplicas` does
+/// not exceed `readyReplicas`.
 pub(crate) fn parts_of_replicas(status: &At, parts: &[&'static str], errors: &mut FieldErrors) {
     let all = status.at("replicas").int();
     for part in parts {
@@ -29,7 +31,7 @@ pub(crate) fn parts_of_replicas(status: &At, parts: &[&'static str], errors: &mu
     }
 }
 
-/// A count that collides only ever more.
+/// Validates that `collisionCount` does not decrease.
 pub(super) fn not_decremented(new: &At, old: &At, errors: &mut FieldErrors) {
     let (new, old) = (new.at("collisionCount"), old.at("collisionCount"));
     if old.is_set() && new.int() < old.int() {
@@ -37,7 +39,7 @@ pub(super) fn not_decremented(new: &At, old: &At, errors: &mut FieldErrors) {
     }
 }
 
-/// A number of pods or a percentage of all, not negative.
+/// Validates a non-negative number of pods or a percentage.
 pub(crate) fn count_or_percent(at: &At, errors: &mut FieldErrors) {
     if at.value.is_string() {
         checks::format(at, errors, formats::percent);
@@ -46,7 +48,7 @@ pub(crate) fn count_or_percent(at: &At, errors: &mut FieldErrors) {
     }
 }
 
-/// The percentage that a text says, if it says one.
+/// Parses a percentage string such as `25%`. Returns `None` for any other value.
 fn percent_of(at: &At) -> Option<i64> {
     let digits = at.text().strip_suffix('%')?;
     digits.bytes().all(|byte| byte.is_ascii_digit()).then(|| digits.parse().unwrap_or(i64::MAX))
@@ -58,7 +60,7 @@ pub(crate) fn at_most_all(at: &At, errors: &mut FieldErrors) {
     }
 }
 
-/// The number or the percentage; a text that is not a percentage counts as nothing.
+/// Returns the number or the percentage. A string that is not a percentage counts as zero.
 pub(super) fn amount(at: &At) -> i64 {
     if at.value.is_string() { percent_of(at).unwrap_or(0) } else { at.int() }
 }

@@ -1,4 +1,4 @@
-//! StatefulSet: numbered pods of one template, each with its own name and storage.
+//! StatefulSet: numbered pods from one template, each with a stable name and its own storage.
 
 use std::collections::HashSet;
 
@@ -25,7 +25,7 @@ use crate::validation::checks;
 use crate::validation::edit::{self, each, fill, fill_zero, is_zero, make, set};
 use crate::validation::metadata::NameRule;
 
-/// What the server knows of StatefulSet.
+/// The definition of the StatefulSet kind.
 pub(crate) const KIND: Kind = Kind {
     hooks: Hooks {
         name: NameRule::Label,
@@ -50,7 +50,8 @@ fn warnings(new: &Value, old: Option<&Value>) -> Vec<String> {
     let mut warnings = pod::template_warnings(new, old, "spec.template");
     for claim in At::root(new).at("spec.volumeClaimTemplates").items() {
         let spec = claim.at("spec").value;
-        // Compat: the path has no `spec` on a create, and `Spec` on an update.
+        // Compat: the field path in these warnings omits `spec` on create and contains `Spec` on
+        // update.
         let shown =
             if old.is_some() { claim.reported_as("Spec").with(spec) } else { claim.with(spec) };
         warnings_of_spec(&shown, &mut warnings);
@@ -87,7 +88,8 @@ fn default(object: &mut Value) {
     fill(spec, "replicas", 1);
     fill(spec, "revisionHistoryLimit", 10);
     each(spec, "volumeClaimTemplates", |claim| {
-        // Compat: Kubernetes replaces whatever the client has sent here.
+        // Compat: Kubernetes overwrites any `apiVersion` and `kind` that the client sent for a
+        // claim template.
         set(claim, "apiVersion", "v1");
         set(claim, "kind", "PersistentVolumeClaim");
         default_claim(claim);
@@ -96,7 +98,8 @@ fn default(object: &mut Value) {
 
 const ROLLING_ONLY: &str = "only allowed for updateStrategy 'RollingUpdate'";
 
-/// Compat: immutable fields are validated only here, so that an older set can still be updated.
+/// Validates a new StatefulSet. Compat: immutable fields are validated only on create, so that an
+/// older StatefulSet can still be updated.
 fn create(object: &At, errors: &mut FieldErrors) {
     for claim in object.at("spec.volumeClaimTemplates").items() {
         validate_claim_spec(&claim.at("spec"), errors);
@@ -177,7 +180,8 @@ fn selector_and_template(spec: &At, errors: &mut FieldErrors) {
     }
 }
 
-/// The template with the volumes that the claims will give, without the names that the set gives.
+/// Returns the pod template for validation: with a volume for each claim template, and without
+/// `hostname` and `subdomain`, which the StatefulSet controller sets.
 fn with_claimed_volumes(spec: &Value) -> Option<Value> {
     let claims = spec.get("volumeClaimTemplates").and_then(Value::as_array);
     let claims = claims.map(Vec::as_slice).unwrap_or_default();

@@ -1,4 +1,5 @@
-//! Templates of pods that always run, and the selectors that must match them.
+//! Validation of the pod templates of long-running workloads, and of the selectors that must match
+//! those templates.
 
 use schema::Value;
 use values::selector::LabelSelector;
@@ -10,7 +11,8 @@ use crate::validation::checks;
 
 const NO_DEADLINE: &str = "activeDeadlineSeconds in ReplicaSet is not Supported";
 
-/// The selector and the template of a set of pods that always run: the one must match the other.
+/// Validates the selector and the pod template of a long-running workload. The selector must match
+/// the template's labels.
 pub(super) fn selector_and_template(spec: &At, kind: &str, errors: &mut FieldErrors) {
     let selector = spec.at("selector");
     if selector.is_set() {
@@ -30,7 +32,7 @@ pub(super) fn selector_and_template(spec: &At, kind: &str, errors: &mut FieldErr
     }
 }
 
-/// A template of pods that always run and that the selector selects.
+/// Validates a pod template: its pods must always restart, and its labels must match the selector.
 fn template(template: &At, selector: &LabelSelector, errors: &mut FieldErrors) {
     let labels = template.at("metadata").at("labels").value;
     // Compat: an absent selector selects nothing.
@@ -47,8 +49,9 @@ fn template(template: &At, selector: &LabelSelector, errors: &mut FieldErrors) {
     }
 }
 
-/// Compat: a strategy that is not known is shown by the names in Go. `fields`: those of its
-/// `rollingUpdate`, and what Go has for each that is absent.
+/// Formats an unknown update strategy for an error message. Compat: the output uses Go's field
+/// names. `fields` lists the fields of `rollingUpdate`, each with the value that Go prints if the
+/// field is absent.
 pub(super) fn strategy_shown(strategy: &At, fields: [(&'static str, &str); 2]) -> BadValue {
     let kind = Value::from(strategy.text_of("type"));
     let rolling = strategy.at("rollingUpdate");

@@ -1,4 +1,5 @@
-//! HorizontalPodAutoscaler, in the version that is stored: how many replicas, by what is measured.
+//! HorizontalPodAutoscaler in its storage version, `autoscaling/v2`: scales a workload based on
+//! metrics.
 
 use schema::Value;
 use serde_json::json;
@@ -19,7 +20,7 @@ use crate::validation::metadata::NameRule;
 
 const NO_POLICY: &str = "must specify at least one Policy";
 
-/// What the server knows of HorizontalPodAutoscaler.
+/// The definition of the HorizontalPodAutoscaler kind.
 pub(crate) const KIND: Kind = Kind {
     hooks: Hooks {
         name: NameRule::Subdomain,
@@ -77,7 +78,8 @@ fn default(object: &mut Value) {
     });
 }
 
-/// How fast to grow or to shrink. A negative window is left to the controller.
+/// Sets the default scaling rules for one direction. A negative `window` leaves the stabilization
+/// window unset, so that the controller's default applies.
 fn rules(behavior: &mut Value, direction: &str, window: i64, policies: Value) {
     let Some(rules) = make(behavior, direction) else { return };
     if window >= 0 {
@@ -214,7 +216,7 @@ fn source_target(kind: &str, source: &At, errors: &mut FieldErrors) {
     }
 }
 
-/// A metric that is not of a resource has a name, and a value that is aimed at.
+/// Validates the name and the target value of a pods, object or external metric.
 fn aimed_at(kind: &str, source: &At, errors: &mut FieldErrors) {
     let (name, target) = (source.at("metric.name"), source.at("target"));
     if name.is_empty() {
@@ -285,7 +287,7 @@ const COLUMNS: Printer = Printer::of(&[
     AGE,
 ]);
 
-/// Every metric as `what: measured/aimed at`, for both versions of the kind.
+/// Formats the metrics as `name: current/target`, for both API versions of the kind.
 fn metrics_shown(autoscaler: &Value) -> String {
     const SHOWN_MAX: usize = 2;
     if let Some(target) = at(autoscaler, "spec.targetCPUUtilizationPercentage").as_i64() {

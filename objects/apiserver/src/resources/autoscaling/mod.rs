@@ -1,4 +1,4 @@
-//! The kinds of the group `autoscaling`.
+//! The kinds of the API group `autoscaling`.
 
 pub(crate) mod horizontal_pod_autoscaler;
 pub(crate) mod scale;

@@ -1,4 +1,4 @@
-//! Scale: how many replicas another object has. It is never stored by itself.
+//! Scale: the replica count of another object. A Scale is never stored as an object of its own.
 
 use serde_json::json;
 
@@ -7,7 +7,7 @@ use crate::resources::apps::columns::DESIRED;
 use crate::tables::columns::{AGE, Column, NAME, Printer};
 use crate::tables::read::integer;
 
-/// What the server knows of Scale.
+/// The definition of the Scale kind.
 pub(crate) const KIND: Kind = Kind { printer: COLUMNS, ..Kind::of("autoscaling", "Scale") };
 
 const COLUMNS: Printer = Printer::of(&[

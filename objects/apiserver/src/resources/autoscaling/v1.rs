@@ -1,7 +1,7 @@
-//! A HorizontalPodAutoscaler between `autoscaling/v1` and the stored `v2`.
+//! Converts a HorizontalPodAutoscaler between `autoscaling/v1` and the storage version `v2`.
 //!
-//! `v1` has fields for the utilization of the processor, and annotations for all else. Compat: an
-//! annotation that cannot be read is dropped without an error.
+//! `v1` has fields only for CPU utilization, and carries everything else in annotations. Compat: an
+//! annotation that cannot be parsed is dropped without an error.
 
 use schema::types::Schema;
 use schema::{Value, typed};
@@ -11,7 +11,8 @@ use super::v1_annotations::{self, BEHAVIOR, CONDITION, CURRENT_METRIC, METRIC, O
 use crate::validation::edit;
 
 const PREFIX: &str = "autoscaling.alpha.kubernetes.io/";
-/// An annotation's name behind the prefix, the field of `v2` that it carries, and its members.
+/// The `v1` annotations that carry `v2` fields. Each entry has the annotation name without its
+/// prefix, the path of the `v2` field, and the fields of the annotation's value.
 const CARRIED: [(&str, [&str; 2], &[OldField]); 4] = [
     ("metrics", ["spec", "metrics"], METRIC),
     ("behavior", ["spec", "behavior"], BEHAVIOR),
@@ -20,10 +21,10 @@ const CARRIED: [(&str, [&str; 2], &[OldField]); 4] = [
 ];
 const TARGET: &str = "targetCPUUtilizationPercentage";
 const CURRENT: &str = "currentCPUUtilizationPercentage";
-/// *Units*: percent of what is asked for.
+/// The default target CPU utilization. *Units*: percent of the requested CPU.
 const UTILIZATION_DEFAULT: i64 = 80;
 
-/// The metric for a utilization of the processor, or for the default one.
+/// Builds the metric for a target CPU utilization, using the default target if `percent` is `None`.
 pub(super) fn cpu_metric(percent: Option<i64>) -> Value {
     let percent = percent.unwrap_or(UTILIZATION_DEFAULT);
     let target = json!({"type": "Utilization", "averageUtilization": percent});
@@ -42,7 +43,8 @@ pub(super) fn drop_annotations(object: &mut Value) {
     }
 }
 
-/// Converts a normalised object of `v1`. The caller's normalisation removes the old fields.
+/// Converts a normalized `v1` object to `v2`. The caller normalizes the result, which removes the
+/// `v1` fields.
 pub(super) fn to_v2(members: &mut Map<String, Value>) {
     let mut object = Value::Object(std::mem::take(members));
     if let Some(percent) = object["status"][CURRENT].as_i64() {
@@ -66,7 +68,8 @@ pub(super) fn to_v2(members: &mut Map<String, Value>) {
     *members = object.as_object_mut().map(std::mem::take).unwrap_or_default();
 }
 
-/// The value of an annotation, if it has the type of its field.
+/// Parses the value of an annotation. Returns `None` if the value does not have the type of its
+/// `v2` field.
 fn parse(text: &str, [part, field]: [&str; 2], fields: &[OldField]) -> Option<Value> {
     let value = v1_annotations::read(&serde_json::from_str(text).ok()?, fields);
     let schema = Schema::builtin();
@@ -75,7 +78,7 @@ fn parse(text: &str, [part, field]: [&str; 2], fields: &[OldField]) -> Option<Va
     Some(object[part][field].take()).filter(|value| *value != json!({}))
 }
 
-/// In `v1` the type of a target follows from which value is set.
+/// Sets the `type` of a metric's target. In `v1`, the type is implied by which value is set.
 fn fill_target_type(metric: &mut Value) {
     for (name, source) in metric.as_object_mut().into_iter().flatten() {
         let Some(target) = source.get_mut("target") else { continue };
@@ -93,7 +96,8 @@ fn fill_target_type(metric: &mut Value) {
     }
 }
 
-/// Converts a normalised object of `v2`. The caller's normalisation removes the new fields.
+/// Converts a normalized `v2` object to `v1`. The caller normalizes the result, which removes the
+/// `v2` fields.
 pub(super) fn to_v1(members: &mut Map<String, Value>) {
     let mut object = Value::Object(std::mem::take(members));
     drop_annotations(&mut object);

@@ -1,21 +1,22 @@
-//! The annotations in which `autoscaling/v1` carries the fields that only `v2` has, so that a
-//! client of `v1` loses nothing when it writes an autoscaler back.
+//! The annotations in which `autoscaling/v1` carries the fields that only `v2` has, so that a `v1`
+//! client loses no data when it writes an autoscaler back.
 //!
-//! Each is JSON with older names. The tables give them in the order that kube-apiserver writes.
+//! Each annotation is JSON with older field names. The tables in this file list those fields in the
+//! order in which kube-apiserver writes them.
 
 use schema::Value;
 use serde_json::json;
 
 use crate::tables::read::at;
 
-/// A member of an annotation's JSON.
+/// A field in the JSON value of a `v1` annotation.
 pub(super) struct OldField {
     name: &'static str,
-    /// Where `v2` has it: members with dots between them.
+    /// The dot-separated path of the corresponding field in `v2`.
     path: &'static str,
-    /// The JSON that is written if it is unset; empty to leave it out.
+    /// The JSON to write if the field is unset. An empty string omits the field.
     unset: &'static str,
-    /// The members of its object, or of each object in its list; none for a plain value.
+    /// The nested fields of an object, or of each object in a list. Empty for a scalar.
     members: &'static [OldField],
 }
 
@@ -57,7 +58,7 @@ const TARGET_RESOURCE: &[OldField] = &[
     same("container"),
 ];
 
-/// An element of `spec.metrics`.
+/// The annotation fields for an element of `spec.metrics`.
 pub(super) const METRIC: &[OldField] = &[
     same("type"),
     same("object").with(&[
@@ -82,7 +83,7 @@ const CURRENT_RESOURCE: &[OldField] = &[
     same("container"),
 ];
 
-/// An element of `status.currentMetrics`.
+/// The annotation fields for an element of `status.currentMetrics`.
 pub(super) const CURRENT_METRIC: &[OldField] = &[
     same("type"),
     same("object").with(&[
@@ -98,7 +99,7 @@ pub(super) const CURRENT_METRIC: &[OldField] = &[
     same("external").with(&[NAME, EXTERNAL_SELECTOR, CURRENT, CURRENT_AVERAGE]),
 ];
 
-/// An element of `status.conditions`.
+/// The annotation fields for an element of `status.conditions`.
 pub(super) const CONDITION: &[OldField] = &[
     same("type"),
     same("status"),
@@ -117,13 +118,13 @@ const DIRECTION: &[OldField] = &[
     moved("Tolerance", "tolerance").or_null(),
 ];
 
-/// `spec.behavior`.
+/// The annotation fields for `spec.behavior`.
 pub(super) const BEHAVIOR: &[OldField] = &[
     moved("ScaleUp", "scaleUp").with(DIRECTION).or_null(),
     moved("ScaleDown", "scaleDown").with(DIRECTION).or_null(),
 ];
 
-/// Returns the annotation for a value of `v2`.
+/// Encodes a `v2` value as the text of a `v1` annotation.
 pub(super) fn write(value: &Value, fields: &[OldField]) -> String {
     if fields.is_empty() {
         return value.to_string();
@@ -142,7 +143,8 @@ pub(super) fn write(value: &Value, fields: &[OldField]) -> String {
     format!("{{{}}}", members.collect::<Vec<_>>().join(","))
 }
 
-/// Returns the value of `v2` for an annotation's JSON; its types are not checked.
+/// Converts the JSON of a `v1` annotation to a `v2` value, without checking the types of its
+/// fields.
 pub(super) fn read(old: &Value, fields: &[OldField]) -> Value {
     let members = match old {
         Value::Array(items) => return items.iter().map(|item| read(item, fields)).collect(),

@@ -1,4 +1,4 @@
-//! CronJob: a Job each time the schedule says so.
+//! CronJob: creates Jobs on a schedule.
 
 use schema::Value;
 use serde_json::json;
@@ -17,7 +17,7 @@ use crate::validation::checks;
 use crate::validation::edit::{self, fill, fill_zero, make};
 use crate::validation::metadata::NameRule;
 
-/// What the server knows of CronJob.
+/// The definition of the CronJob kind.
 pub(crate) const KIND: Kind = Kind {
     hooks: Hooks {
         name: NameRule::Subdomain,
@@ -38,7 +38,8 @@ pub(crate) const KIND: Kind = Kind {
     ..Kind::of("batch", "CronJob")
 };
 
-/// Leaves room for the eleven bytes that the names of its jobs add.
+/// The maximum length of a CronJob's name. It leaves space for the 11-byte suffix in the names of
+/// its Jobs.
 const NAME_BYTES_MAX: usize = 52;
 
 fn default(object: &mut Value) {

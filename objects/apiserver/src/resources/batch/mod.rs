@@ -1,4 +1,4 @@
-//! The kinds of the group `batch`.
+//! The kinds of the API group `batch`.
 
 pub(crate) mod cron_job;
 pub(crate) mod job;

@@ -1,6 +1,6 @@
 //! CertificateSigningRequest: a request for a certificate, and its result.
 //!
-//! Must not know: who signs.
+//! Must not know: which component signs the certificates.
 
 use async_trait::async_trait;
 use base64::Engine;
@@ -28,7 +28,7 @@ use crate::validation::checks;
 use crate::validation::edit::{self, make, set};
 use crate::validation::metadata::NameRule;
 
-/// What the server knows of CertificateSigningRequest.
+/// The definition of the CertificateSigningRequest kind.
 pub(crate) const KIND: Kind = Kind {
     hooks: Hooks {
         name: NameRule::PathSegment,
@@ -94,8 +94,8 @@ impl Behaviour for Requests {
         Ok(())
     }
 
-    /// The admission plugin CertificateSubjectRestriction: a client cannot become an administrator
-    /// by requesting a certificate.
+    /// Implements the CertificateSubjectRestriction admission plugin, which prevents a client from
+    /// becoming an administrator by requesting a certificate.
     async fn check(
         &self,
         registry: &Registry,
@@ -118,7 +118,7 @@ impl Behaviour for Requests {
     }
 }
 
-/// The signer of certificates with which people and programs are clients.
+/// The name of the signer for client certificates that authenticate to the API server.
 const CLIENT: &str = "kubernetes.io/kube-apiserver-client";
 
 fn decoded(text: &Value) -> Vec<u8> {

@@ -1,4 +1,4 @@
-//! ClusterTrustBundle: certificates that pods trust.
+//! ClusterTrustBundle: a set of CA certificates that pods can trust.
 
 use std::collections::HashMap;
 
@@ -20,7 +20,7 @@ use crate::tables::read::text_or;
 use crate::validation::at::At;
 use crate::validation::checks;
 
-/// What the server knows of ClusterTrustBundle.
+/// The definition of the ClusterTrustBundle kind.
 pub(crate) const KIND: Kind = Kind {
     hooks: Hooks {
         create: |new, errors| bundle(new, None, errors),
@@ -77,7 +77,7 @@ fn bundle(new: &At, old: Option<&At>, errors: &mut FieldErrors) {
     }
 }
 
-/// What is wrong with a text that should be certificates of authorities, each once.
+/// Returns the errors in a PEM bundle, which must consist of CA certificates without duplicates.
 fn faults_of_bundle(text: &str) -> Vec<String> {
     let mut anchors: HashMap<Vec<u8>, usize> = HashMap::new();
     let (mut faults, mut twice) = (Vec::new(), Vec::new());
@@ -109,8 +109,8 @@ struct Bundles;
 
 #[async_trait]
 impl Behaviour for Bundles {
-    /// The admission plugin ClusterTrustBundleAttest: the user needs permission to attest for the
-    /// signer.
+    /// Implements the ClusterTrustBundleAttest admission plugin: the user needs the `attest`
+    /// permission for the signer.
     async fn check(
         &self,
         registry: &Registry,

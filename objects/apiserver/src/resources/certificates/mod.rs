@@ -1,4 +1,4 @@
-//! The kinds of the group `certificates.k8s.io`.
+//! The kinds of the API group `certificates.k8s.io`.
 
 pub(crate) mod certificate_signing_request;
 pub(crate) mod cluster_trust_bundle;

@@ -1,5 +1,5 @@
-//! Validates the certificate in the status of a pod's request: it matches the request's key, its
-//! times are given with it, and it is immutable once set.
+//! Validates the certificate in the status of a PodCertificateRequest: the certificate must match
+//! the requested key, the status must state its validity times, and it is immutable once set.
 //!
 //! *Source*: `ValidatePodCertificateRequestStatusUpdate`.
 
@@ -16,17 +16,17 @@ use crate::status::{BadValue, FieldErrors};
 use crate::validation::at::At;
 use crate::validation::conditions::conditions;
 
-/// Conditions that end a request.
+/// The terminal conditions of a PodCertificateRequest.
 const ENDS: [&str; 3] = ["Issued", "Denied", "Failed"];
-/// *Units*: bytes.
+/// The maximum size of a certificate chain. *Units*: bytes.
 const CHAIN_MAX: usize = 100 * 1024;
-/// How far the beginning may be from now.
+/// The maximum difference between a certificate's `notBefore` time and the current time.
 const SKEW: SignedDuration = SignedDuration::from_mins(5);
-/// How far from both ends the renewal begins.
+/// The minimum distance of `beginRefreshAt` from both `notBefore` and `notAfter`.
 const REFRESH_MARGIN: SignedDuration = SignedDuration::from_mins(10);
 const SHORTEST: SignedDuration = SignedDuration::from_hours(1);
 
-/// Whether a status may replace the old one.
+/// Validates an update of the status of a PodCertificateRequest.
 pub(super) fn status(new: &At, old: &At, seams: &Seams, errors: &mut FieldErrors) {
     let status = new.at("status");
     ends(&status.at("conditions"), errors);
@@ -56,7 +56,8 @@ pub(super) fn status(new: &At, old: &At, seams: &Seams, errors: &mut FieldErrors
     }
 }
 
-/// Each condition is an end, there is one at most, and it is true.
+/// Validates the conditions: only terminal conditions are allowed, at most one, and its status must
+/// be `True`.
 fn ends(list: &At, errors: &mut FieldErrors) {
     let mut count = 0;
     for condition in list.items() {
@@ -77,7 +78,7 @@ fn ends(list: &At, errors: &mut FieldErrors) {
     }
 }
 
-/// How a request ended.
+/// Returns the type of the request's terminal condition, if it has one.
 fn end_of<'v>(request: &At<'_, 'v>) -> Option<&'v str> {
     let list = request.at("status.conditions");
     let ends =
@@ -91,7 +92,8 @@ fn equal(status: &At, old: &Value, words: &str, errors: &mut FieldErrors) {
     }
 }
 
-/// The chain of certificates, and what the status says of the first.
+/// Validates the issued certificate chain, and the status fields that describe its leaf
+/// certificate.
 fn issued(request: &At, now: Timestamp, errors: &mut FieldErrors) {
     let chain = request.at("status.certificateChain");
     if chain.text().len() > CHAIN_MAX {
@@ -120,7 +122,7 @@ fn issued(request: &At, now: Timestamp, errors: &mut FieldErrors) {
     }
     for block in blocks {
         if block.label != "CERTIFICATE" {
-            // Compat: the real one's spelling.
+            // Compat: kube-apiserver's message contains this misspelling.
             return chain.invalid(errors, only.replace("CERTIFICATE", "CERTFICATE"));
         }
         if Certificate::from_der(&block.contents).is_none() {
@@ -130,7 +132,7 @@ fn issued(request: &At, now: Timestamp, errors: &mut FieldErrors) {
     }
 }
 
-/// The names that a certificate is valid for have their forms.
+/// Validates the format of the DNS names and email addresses in a leaf certificate.
 fn names(leaf: &Certificate, chain: &At, errors: &mut FieldErrors) {
     for name in &leaf.names {
         let mut fault = |name: &str, words: &str| chain.invalid_as(errors, name, words);
@@ -157,7 +159,7 @@ fn names(leaf: &Certificate, chain: &At, errors: &mut FieldErrors) {
     }
 }
 
-/// The key that a certificate was asked for.
+/// Returns the public key for which the certificate was requested.
 fn requested_key(spec: &At) -> Option<Vec<u8>> {
     let bytes = |field: &'static str| STANDARD.decode(spec.text_of(field)).unwrap_or_default();
     match spec.at("stubPKCS10Request").is_empty() {
@@ -166,7 +168,8 @@ fn requested_key(spec: &At) -> Option<Vec<u8>> {
     }
 }
 
-/// The times of a status are those of its certificate, which holds as long as asked for at most.
+/// Validates that the times in the status match the certificate, and that the certificate's
+/// lifetime does not exceed the requested maximum.
 fn times(request: &At, leaf: &Certificate, now: Timestamp, errors: &mut FieldErrors) {
     let status = request.at("status");
     let [begins, ends, refreshes] =
@@ -204,7 +207,7 @@ fn times(request: &At, leaf: &Certificate, now: Timestamp, errors: &mut FieldErr
         None
     };
     if let Some(words) = fault {
-        // Compat: shown in nanoseconds.
+        // Compat: the error reports the lifetime in nanoseconds.
         let shown = Value::from(lifetime.as_secs().saturating_mul(1_000_000_000));
         return request.at("status.certificateChain").invalid_as(errors, shown, words);
     }
@@ -233,7 +236,8 @@ mod tests {
         }
     }
 
-    /// What is wrong with a request of a day whose signer answers with a certificate for a key.
+    /// Issues a one-day certificate for `key`, applies `change` to the request, and returns the
+    /// validation errors of the status update.
     fn fault(key: &KeyPair, change: impl Fn(&mut Value)) -> String {
         let mut params = CertificateParams::new(vec!["a.b".to_owned()]).expect("valid names");
         params.not_before = date_time_ymd(2026, 1, 1);

@@ -1,4 +1,4 @@
-//! PodCertificateRequest: a certificate that a node asks for on behalf of a pod.
+//! PodCertificateRequest: a node's request for a certificate on behalf of a pod.
 
 use async_trait::async_trait;
 use base64::Engine;
@@ -23,7 +23,7 @@ use crate::validation::at::At;
 use crate::validation::checks;
 use crate::validation::edit::{fill, with};
 
-/// What the server knows of PodCertificateRequest.
+/// The definition of the PodCertificateRequest kind.
 pub(crate) const KIND: Kind = Kind {
     hooks: Hooks {
         default: |request| {
@@ -111,10 +111,10 @@ fn request(spec: &At, errors: &mut FieldErrors) {
     }
 }
 
-/// The longest key, proof or request. *Units*: bytes.
+/// The maximum size of a public key, a proof of possession or a PKCS#10 request. *Units*: bytes.
 const PROOF_MAX: usize = 10 * 1024;
 
-/// The bytes that stand at a place, if they are not too many.
+/// Decodes a base64 field. Reports an error and returns `None` if the decoded value is too long.
 fn bytes(at: &At, errors: &mut FieldErrors) -> Option<Vec<u8>> {
     let bytes = STANDARD.decode(at.text()).unwrap_or_default();
     if bytes.len() > PROOF_MAX {
@@ -124,7 +124,8 @@ fn bytes(at: &At, errors: &mut FieldErrors) -> Option<Vec<u8>> {
     Some(bytes)
 }
 
-/// What is wrong with a key; `malformed` are the words of the field that has it.
+/// Returns the error message for an invalid key. `malformed` is the field-specific message for a
+/// key that cannot be parsed.
 fn fault(error: RequestedKeyError, malformed: &'static str) -> &'static str {
     match error {
         RequestedKeyError::Malformed => malformed,
@@ -136,7 +137,7 @@ fn fault(error: RequestedKeyError, malformed: &'static str) -> &'static str {
     }
 }
 
-/// Checks only the key of a request, and that this key signed it.
+/// Validates a PKCS#10 request. Only its public key and its signature by that key are checked.
 fn signed_request(at: &At, errors: &mut FieldErrors) {
     let Some(request) = bytes(at, errors) else { return };
     let malformed = "must be a valid PKCS#10 CSR";
@@ -161,7 +162,7 @@ fn signed_request(at: &At, errors: &mut FieldErrors) {
     }
 }
 
-/// A key, and the pod's uid signed by it.
+/// Validates a public key and its proof of possession, which is a signature of the pod's UID.
 fn proved_key(spec: &At, errors: &mut FieldErrors) {
     let (key, proof) = (spec.at("pkixPublicKey"), spec.at("proofOfPossession"));
     let Some(info) = bytes(&key, errors) else { return };

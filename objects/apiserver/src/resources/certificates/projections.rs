@@ -1,11 +1,11 @@
-//! Trust bundles and pod certificates as sources of a projected volume.
+//! Validation of ClusterTrustBundles and pod certificates as sources of a projected volume.
 
 use super::signers::{LIFE_SECONDS_MIN, life_seconds_max, signer_name};
 use crate::status::FieldErrors;
 use crate::validation::at::At;
 use crate::validation::checks;
 
-/// The fields of a source that name files of the volume.
+/// The fields of a projection source that hold file paths within the volume.
 pub(crate) const PATHS: [&str; 4] = [
     "clusterTrustBundle.path",
     "podCertificate.credentialBundlePath",
@@ -15,7 +15,7 @@ pub(crate) const PATHS: [&str; 4] = [
 const KEY_TYPES: [&str; 6] =
     ["RSA3072", "RSA4096", "ECDSAP256", "ECDSAP384", "ECDSAP521", "ED25519"];
 
-/// Validates one source. The volume validates the values of [`PATHS`].
+/// Validates one projection source. The values of [`PATHS`] are checked by the volume's validation.
 pub(crate) fn validate(source: &At, errors: &mut FieldErrors) {
     let (bundle, certificate) = (source.at("clusterTrustBundle"), source.at("podCertificate"));
     if bundle.is_set() {

@@ -1,5 +1,5 @@
-//! Allowed changes of a CertificateSigningRequest: approval or denial, and the signer's
-//! certificate. Neither can be undone.
+//! The changes allowed to a CertificateSigningRequest (CSR): approval or denial, and adding the
+//! signer's certificate. Neither can be undone.
 
 use std::collections::{HashMap, HashSet};
 
@@ -9,7 +9,7 @@ use crate::status::FieldErrors;
 use crate::validation::at::At;
 use crate::validation::edit::{self, make};
 
-/// Conditions that decide, and cannot be undone.
+/// The condition types that record an approver's decision, which cannot be undone.
 const DECISIONS: [&str; 2] = ["Approved", "Denied"];
 const FAILED: &str = "Failed";
 
@@ -21,13 +21,15 @@ fn of_type<'a>(list: &'a [Value], kind: &'a str) -> impl Iterator<Item = &'a Val
     list.iter().filter(move |condition| condition["type"] == kind)
 }
 
-/// Whether a write of the status says something that is the signer's to say.
+/// Returns whether a status update changes the certificate or the conditions, which only the signer
+/// may do.
 pub(super) fn is_signed_anew(new: &Value, old: &Value) -> bool {
     new["status"]["certificate"] != old["status"]["certificate"]
         || conditions(new) != conditions(old)
 }
 
-/// Gives conditions without a time the present one.
+/// Fills in missing condition timestamps with the current time. An unchanged condition keeps its
+/// previous `lastTransitionTime`.
 pub(super) fn stamp(new: &mut Value, old: &Value, now: &str) {
     let key = |condition: &Value| (condition["type"].clone(), condition["status"].clone());
     let last_first = conditions(old).iter().rev();
@@ -45,13 +47,14 @@ pub(super) fn stamp(new: &mut Value, old: &Value, now: &str) {
     }
 }
 
-/// Protects the request and its approval conditions from status writes.
+/// Restores the spec and the `Approved` and `Denied` conditions, which a status update may not
+/// change.
 pub(super) fn keep_decisions(new: &mut Value, old: &Value) {
     edit::take_from(new, old, "spec");
     for kind in DECISIONS {
         let kept: Vec<Value> = of_type(conditions(old), kind).cloned().collect();
         if of_type(conditions(new), kind).count() != kept.len() {
-            // Validation says what is wrong.
+            // Validation reports the added or removed condition later.
             continue;
         }
         let list = new.pointer_mut("/status/conditions").and_then(Value::as_array_mut);
@@ -60,7 +63,8 @@ pub(super) fn keep_decisions(new: &mut Value, old: &Value) {
     }
 }
 
-/// What an approval may not touch: all but the conditions.
+/// Restores the spec and the status except for the conditions, which are all that an approval may
+/// change.
 pub(super) fn keep_all_but_conditions(new: &mut Value, old: &Value) {
     let conditions = new.pointer("/status/conditions").cloned();
     edit::take_from(new, old, "spec");
@@ -72,7 +76,7 @@ pub(super) fn keep_all_but_conditions(new: &mut Value, old: &Value) {
     }
 }
 
-/// Which part of a request a write is for.
+/// The part of a CertificateSigningRequest that an update may change.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum RequestPart {
     Metadata,
@@ -80,7 +84,7 @@ pub(super) enum RequestPart {
     Status,
 }
 
-/// Whether a request may replace the old one.
+/// Validates the changes that an update makes to the conditions and the certificate of a CSR.
 pub(super) fn validate(new: &At, old: &At, changed: RequestPart, errors: &mut FieldErrors) {
     let list = new.at("status.conditions");
     let count = |request: &At, kind: &str| of_type(conditions(request.value), kind).count();
@@ -106,7 +110,7 @@ pub(super) fn validate(new: &At, old: &At, changed: RequestPart, errors: &mut Fi
     }
 }
 
-/// Whether conditions are well formed.
+/// Validates the types and statuses of the conditions of a CSR.
 pub(super) fn validate_conditions(list: &At, errors: &mut FieldErrors) {
     use crate::validation::checks;
     let mut seen = HashSet::new();

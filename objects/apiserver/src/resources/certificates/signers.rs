@@ -1,4 +1,4 @@
-//! Signers of certificates: their names, and permissions to act for them.
+//! Certificate signers: validation of their names, and authorization to act for them.
 
 use std::sync::Arc;
 
@@ -12,16 +12,18 @@ use crate::status::FieldErrors;
 use crate::validation::at::At;
 use crate::validation::checks;
 
-/// The shortest life that a pod may ask for its certificate.
+/// The shortest certificate lifetime that a pod may request.
 pub(super) const LIFE_SECONDS_MIN: i64 = 3600;
 
-/// The longest: a day from a signer of Kubernetes, 91 days from others.
+/// Returns the longest certificate lifetime that a pod may request: one day from a Kubernetes
+/// signer, and 91 days from other signers.
 pub(super) fn life_seconds_max(signer: &str) -> i64 {
     let domain = signer.split('/').next().unwrap_or_default();
     if domain == "kubernetes.io" || domain.ends_with(".kubernetes.io") { 86_400 } else { 7_862_400 }
 }
 
-/// Whether the user has this verb on a signer, or on all signers of its domain.
+/// Returns whether the user is authorized for `verb` on the signer, or on all signers in its
+/// domain.
 pub(super) fn may(context: &RequestContext, verb: &str, signer: &str) -> bool {
     let domain = signer.split('/').next().unwrap_or_default();
     let all = format!("{domain}/*");
@@ -34,7 +36,7 @@ pub(super) fn may(context: &RequestContext, verb: &str, signer: &str) -> bool {
     context.user.is_in(MASTERS) || context.authorizers.as_ref().is_some_and(allows)
 }
 
-/// The name of a signer: a domain, a slash, a path.
+/// Validates a signer name, which has the form `domain/path`.
 pub(super) fn signer_name(name: &At, errors: &mut FieldErrors) {
     if !checks::required(name, errors) {
         return;
@@ -50,7 +52,7 @@ pub(super) fn signer_name(name: &At, errors: &mut FieldErrors) {
         (path, formats::dns_subdomain as formats::Format),
     ] {
         let faults = part.split('.').map(|label| (label, form(label)));
-        // Compat: only one part is reported.
+        // Compat: only the first invalid label of the domain, and of the path, is reported.
         let first = faults.into_iter().find(|(_, faults)| !faults.is_empty());
         let (label, faults) = first.unwrap_or_default();
         for fault in faults {

@@ -1,4 +1,4 @@
-//! Lease: who holds something, and since when.
+//! Lease: records which client holds a lock or role, and since when.
 
 use serde_json::json;
 
@@ -11,7 +11,7 @@ use crate::validation::at::At;
 use crate::validation::checks;
 use crate::validation::metadata::NameRule;
 
-/// What the server knows of Lease.
+/// The definition of the Lease kind.
 pub(crate) const KIND: Kind = Kind {
     hooks: Hooks {
         name: NameRule::Subdomain,

@@ -1,6 +1,6 @@
-//! Names and amounts of resources: cpu, memory, storage, devices.
+//! Validation of the names and quantities of resources such as CPU, memory, storage and devices.
 //!
-//! Must not know: who asks for them.
+//! Must not know: which kind of object requests the resources.
 
 use schema::Value;
 use values::formats;
@@ -13,9 +13,9 @@ use crate::validation::at::At;
 use crate::validation::checks::NEGATIVE;
 use crate::validation::edit;
 
-// The standard resources are these three lists and the huge pages of each size.
+// The standard resource names are the three lists below, plus the huge pages of each size.
 
-/// What the containers of pods use and ask for.
+/// The names of the compute resources that containers request and use.
 const COMPUTE: [&str; 9] = [
     "cpu",
     "memory",
@@ -28,10 +28,11 @@ const COMPUTE: [&str; 9] = [
     "limits.ephemeral-storage",
 ];
 
-/// What volumes hold. The first is what a claim asks for, the second how a quota calls it.
+/// The names of the storage resource: the first as a claim requests it, the second as a quota
+/// limits it.
 const STORAGE: [&str; 2] = ["storage", "requests.storage"];
 
-/// Numbers of objects, of which parts have no meaning.
+/// The resource names for object counts, whose quantities must be integers.
 const COUNTED: [&str; 9] = [
     "pods",
     "resourcequotas",
@@ -44,7 +45,7 @@ const COUNTED: [&str; 9] = [
     "services.loadbalancers",
 ];
 
-/// The name of a resource: a standard one, or one with a domain.
+/// Validates a resource name, which must be a standard name or have a domain prefix.
 pub(crate) fn resource_name(name: &str, at: &At, errors: &mut FieldErrors) {
     let faults = formats::qualified_name(name);
     if faults.is_empty() && !name.contains('/') && !is_standard(name) {
@@ -55,7 +56,7 @@ pub(crate) fn resource_name(name: &str, at: &At, errors: &mut FieldErrors) {
     }
 }
 
-/// The name of a resource that a container can use.
+/// Validates the name of a resource that a container requests.
 pub(crate) fn container_resource_name(name: &str, at: &At, errors: &mut FieldErrors) {
     resource_name(name, at, errors);
     if name.contains('/') {
@@ -69,24 +70,26 @@ pub(crate) fn container_resource_name(name: &str, at: &At, errors: &mut FieldErr
     }
 }
 
-/// An amount of a resource: not negative, whole where parts have no meaning.
+/// Validates a resource quantity: it must not be negative, and must be an integer for object counts
+/// and extended resources.
 pub(crate) fn resource_quantity(name: &str, at: &At, errors: &mut FieldErrors) {
     non_negative(at, errors);
     let whole = COUNTED.contains(&name) || is_extended(name);
-    // Compat: wholeness is looked for in thousandths, which have 64 bits.
+    // Compat: Kubernetes tests for an integer in milli-units, which must fit in 64 bits.
     let is_whole = |amount: Amount| amount.is_whole() && amount.has_thousandths();
     if whole && !Amount::of_json(at.value).is_none_or(is_whole) {
         at.invalid_as(errors, shown(at.value), "must be an integer");
     }
 }
 
-/// Rounds the amounts at fields joined by dots up to whole thousandths, as all lists of resources
-/// of the core group have them.
+/// Rounds the quantities in the resource list at the dot-separated path `fields` up to milli-units,
+/// as Kubernetes does for every resource list in the core group.
 pub(crate) fn round_up(object: &mut Value, fields: &'static str) {
     const THOUSANDTHS: i64 = -3;
     let Some(Value::Object(amounts)) = edit::find(object, fields) else { return };
     for amount in amounts.values_mut() {
-        // Only a text with one of these can say less than a thousandth.
+        // Only a string that contains one of these characters can be more precise than a
+        // milli-unit.
         let text = amount.as_str().filter(|text| text.contains(['n', 'u', '.', '-']));
         let Some(Ok(mut rounded)) = text.map(values::quantity::Quantity::parse) else { continue };
         if !rounded.round_up(THOUSANDTHS) {
@@ -95,25 +98,26 @@ pub(crate) fn round_up(object: &mut Value, fields: &'static str) {
     }
 }
 
-/// What a container or a claim uses at most, and what it asks for.
+/// Rounds the resource limits and requests of a container or a claim up to milli-units.
 pub(crate) fn round_up_requirements(object: &mut Value) {
     round_up(object, "resources.limits");
     round_up(object, "resources.requests");
 }
 
-/// The quantity here is not negative.
+/// Validates that a quantity is not negative.
 pub(crate) fn non_negative(at: &At, errors: &mut FieldErrors) {
     if Amount::of_json(at.value).is_some_and(Amount::is_negative) {
         at.invalid_as(errors, shown(at.value), NEGATIVE);
     }
 }
 
-/// Whether more can be promised than there is.
+/// Returns whether a resource can be overcommitted, so that its request may be lower than its
+/// limit.
 pub(crate) fn can_be_overcommitted(name: &str) -> bool {
     is_native(name) && !name.starts_with("hugepages-")
 }
 
-/// A quantity as text.
+/// Formats a quantity as a string.
 pub(crate) fn shown(value: &Value) -> String {
     match value {
         Value::String(text) => text.clone(),
@@ -126,17 +130,19 @@ fn is_standard(name: &str) -> bool {
         || ["hugepages-", "requests.hugepages-"].iter().any(|prefix| name.starts_with(prefix))
 }
 
-/// Whether a quota can limit it by this name.
+/// Returns whether a name is a standard resource name that a ResourceQuota can limit.
 pub(crate) fn is_quota_name(name: &str) -> bool {
     is_standard(name) && name != "storage"
 }
 
-/// Whether it is pods that use it, or are counted, so that a quota can limit it for some of them.
+/// Returns whether a resource is a pod count or a compute resource of pods, which a scoped quota
+/// can limit for a subset of pods.
 pub(crate) fn is_of_pods(name: &str) -> bool {
     COMPUTE.contains(&name) || name == "pods"
 }
 
-/// Refuses a negative capacity. Compat: it is shown as a whole number, rounded away from zero.
+/// Rejects a negative capacity. Compat: the error reports the value as an integer, rounded away
+/// from zero.
 pub(crate) fn valid_capacity(amount: &At, errors: &mut FieldErrors) {
     if let Some(negative) = Amount::of_json(amount.value).filter(|it| it.is_negative()) {
         let whole = i64::try_from(negative.thousandths().div_euclid(1000)).unwrap_or(i64::MIN);
@@ -144,7 +150,7 @@ pub(crate) fn valid_capacity(amount: &At, errors: &mut FieldErrors) {
     }
 }
 
-/// The warning of an amount of bytes that is not whole.
+/// Adds a warning if a quantity of bytes is not an integer.
 pub(crate) fn part_of_a_byte(amount: &At, warnings: &mut Vec<String>) {
     if !Amount::of_json(amount.value).is_none_or(Amount::is_whole) {
         let words = format!("fractional byte value \"{}\" is invalid", shown(amount.value));

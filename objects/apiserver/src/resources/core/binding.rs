@@ -1,4 +1,5 @@
-//! Binding: says on which node a pod runs. It is never stored; the pod is changed.
+//! Binding: assigns a pod to a node. A Binding is never stored. Creating it updates the pod
+//! instead.
 
 use async_trait::async_trait;
 
@@ -7,7 +8,7 @@ use crate::registry::request::{Creation, VerbAnswer};
 use crate::registry::{Behaviour, Kind, Registry};
 use crate::status::Status;
 
-/// What the server knows of Binding.
+/// The definition of the Binding kind.
 pub(crate) const KIND: Kind = Kind { behaviour: &Bindings, ..Kind::of("", "Binding") };
 
 struct Bindings;

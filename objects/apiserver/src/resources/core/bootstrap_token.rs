@@ -20,7 +20,7 @@ const GROUP: &str = "system:bootstrappers";
 const ID_LENGTH: usize = 6;
 const SECRET_LENGTH: usize = 16;
 
-/// Knows the tokens of Secrets of the type `bootstrap.kubernetes.io/token`.
+/// Authenticates the bootstrap tokens stored in Secrets of type `bootstrap.kubernetes.io/token`.
 #[derive(Debug)]
 pub(crate) struct BootstrapTokenCheck {
     pub(crate) registry: Arc<Registry>,
@@ -57,7 +57,8 @@ fn parts(token: &str) -> Option<(&str, &str)> {
     (fits && is_plain(id) && is_plain(secret)).then_some((id, secret))
 }
 
-/// The user of a bootstrap token; `None` if the Secret does not confirm it.
+/// Returns the user that a bootstrap token authenticates, or `None` if the Secret does not confirm
+/// the token.
 fn owner(found: &Value, id: &str, secret: &str, now: jiff::Timestamp) -> Option<User> {
     let data = |key: &str| {
         let bytes = STANDARD.decode(found["data"][key].as_str().unwrap_or_default());
@@ -78,7 +79,8 @@ fn owner(found: &Value, id: &str, secret: &str, now: jiff::Timestamp) -> Option<
     let mut groups = vec![GROUP.to_owned()];
     let extra = data("auth-extra-groups");
     for group in extra.split(',').map(str::trim).filter(|group| !group.is_empty()) {
-        // Permission to write these Secrets must not allow creating administrators.
+        // Allow only subgroups of `system:bootstrappers`, so that permission to write these Secrets
+        // does not allow creating administrators.
         let rest = group.strip_prefix(GROUP)?.strip_prefix(':')?;
         let allowed = |byte: u8| matches!(byte, b'a'..=b'z' | b'0'..=b'9' | b':' | b'-');
         if !rest.bytes().all(allowed) || rest.ends_with([':', '-']) || rest.is_empty() {
@@ -91,7 +93,8 @@ fn owner(found: &Value, id: &str, secret: &str, now: jiff::Timestamp) -> Option<
     Some(User { name: format!("system:bootstrap:{id}"), groups, ..User::default() })
 }
 
-/// Compares in constant time, so that timing does not reveal how much of the secret is right.
+/// Compares two strings in constant time, so that timing does not reveal how much of the secret is
+/// correct.
 fn is_same(one: &str, other: &str) -> bool {
     let differences = one.bytes().zip(other.bytes()).fold(0, |all, (a, b)| all | (a ^ b));
     one.len() == other.len() && differences == 0

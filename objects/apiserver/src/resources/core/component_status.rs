@@ -1,4 +1,4 @@
-//! ComponentStatus: whether the store is healthy. Its objects are never stored.
+//! ComponentStatus: reports whether the store is healthy. ComponentStatus objects are never stored.
 
 use schema::Value;
 use serde_json::json;
@@ -7,7 +7,7 @@ use crate::registry::kind::Kind;
 use crate::tables::columns::{Column, NAME, Printer};
 use crate::tables::read::{condition, items, text};
 
-/// What the server knows of ComponentStatus.
+/// The definition of the ComponentStatus kind.
 pub(crate) const KIND: Kind = Kind { printer: COLUMNS, ..Kind::of("", "ComponentStatus") };
 
 const COLUMNS: Printer = Printer::of(&[

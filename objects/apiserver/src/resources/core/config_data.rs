@@ -1,11 +1,12 @@
-//! What ConfigMap and Secret share: keys, sizes, and data that is sealed.
+//! Validation shared by ConfigMap and Secret: keys, size limits and immutable data.
 
 use values::formats;
 
 use crate::status::FieldErrors;
 use crate::validation::at::At;
 
-/// *Units*: bytes of all values, decoded.
+/// The maximum size of the data in a ConfigMap or Secret. *Units*: bytes of all values, after
+/// decoding.
 pub(super) const DATA_BYTES_MAX: usize = 1 << 20;
 
 pub(super) fn config_key(at: &At, key: &str, errors: &mut FieldErrors) {
@@ -18,7 +19,8 @@ pub(super) fn decoded_len(text: &str) -> usize {
     text.trim_end_matches('=').len() * 3 / 4
 }
 
-/// What was sealed stays: the seal itself, and the data.
+/// Validates an update of an object that has `immutable: true`: neither that flag nor the data may
+/// change.
 pub(super) fn locked(new: &At, old: &At, fields: &[&'static str], errors: &mut FieldErrors) {
     const WORDS: &str = "field is immutable when `immutable` is set";
     if !old.at("immutable").flag() {

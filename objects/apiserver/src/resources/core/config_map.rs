@@ -1,4 +1,4 @@
-//! ConfigMap: what programs are configured with.
+//! ConfigMap: configuration data for applications.
 
 use serde_json::json;
 
@@ -10,7 +10,7 @@ use crate::tables::read::count;
 use crate::validation::at::At;
 use crate::validation::metadata::NameRule;
 
-/// What the server knows of ConfigMap.
+/// The definition of the ConfigMap kind.
 pub(crate) const KIND: Kind = Kind {
     hooks: Hooks {
         name: NameRule::Subdomain,

@@ -1,4 +1,4 @@
-//! Endpoints: the addresses behind a service, in one object.
+//! Endpoints: all addresses behind a Service, in a single object.
 
 use schema::Value;
 use serde_json::json;
@@ -14,7 +14,7 @@ use crate::validation::edit::{each, fill_zero};
 use crate::validation::metadata::NameRule;
 use crate::validation::{checks, ip};
 
-/// What the server knows of Endpoints.
+/// The definition of the Endpoints kind.
 pub(crate) const KIND: Kind = Kind {
     hooks: Hooks {
         name: NameRule::Subdomain,
@@ -89,7 +89,8 @@ pub(crate) fn addresses_with_ports(object: &Value) -> String {
     if subsets.is_empty() {
         return "<none>".to_owned();
     }
-    // Each address counts once for each port, so only those that are shown are written out.
+    // There is one entry for each combination of address and port, so only the entries that are
+    // displayed are formatted.
     let (mut shown, mut count) = (Vec::new(), 0);
     for subset in subsets {
         let hosts = items(subset, "addresses").iter().map(|address| text(address, "ip"));

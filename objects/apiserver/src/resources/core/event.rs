@@ -1,4 +1,4 @@
-//! Event: something that happened to an object.
+//! Event: a report of something that happened to an object.
 
 use std::time::Duration;
 
@@ -19,7 +19,7 @@ use crate::validation::at::At;
 use crate::validation::checks;
 use crate::validation::metadata::NameRule;
 
-/// What the server knows of Event.
+/// The definition of the Event kind.
 pub(crate) const KIND: Kind = Kind {
     hooks: Hooks {
         name: NameRule::PathSegment,
@@ -40,7 +40,7 @@ pub(crate) const KIND: Kind = Kind {
     ..Kind::of("", "Event")
 };
 
-/// How long an event lives after its last write.
+/// The time to live of an event, counted from its last write.
 pub(crate) const TTL: Duration = Duration::from_secs(3600);
 
 pub(crate) fn has_time(event: &At) -> bool {

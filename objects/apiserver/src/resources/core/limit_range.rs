@@ -1,4 +1,4 @@
-//! LimitRange: what one pod, container or claim may ask for.
+//! LimitRange: limits the resources that a single pod, container or claim may request.
 
 use std::collections::{BTreeSet, HashSet};
 
@@ -14,7 +14,7 @@ use crate::validation::at::At;
 use crate::validation::edit::{self, each, fill, make};
 use crate::validation::metadata::NameRule;
 
-/// What the server knows of LimitRange.
+/// The definition of the LimitRange kind.
 pub(crate) const KIND: Kind = Kind {
     hooks: Hooks {
         name: NameRule::Subdomain,
@@ -93,7 +93,8 @@ fn limit_names(limit: &At, kind: &str, errors: &mut FieldErrors) {
     }
 }
 
-/// Between each two of these the first may not be greater.
+/// Pairs of fields in which the first must not be greater than the second, each with the field to
+/// report and the error message.
 const ORDER: [(&str, &str, &str, &str); 6] = [
     ("min", "max", "min", "min value {} is greater than max value {}"),
     (
@@ -130,7 +131,8 @@ fn limit_order(limit: &At, errors: &mut FieldErrors) {
             if let (Some(less), Some(more)) = (Amount::of_json(one), Amount::of_json(other))
                 && less > more
             {
-                // Compat: the value shown is the lower bound, or the upper one, not always ours.
+                // Compat: the error shows the lower or the upper bound as in kube-apiserver, which
+                // is not always the value of the reported field.
                 let shown = match (small, great) {
                     ("default", "max") => other,
                     ("min", "defaultRequest") => other,

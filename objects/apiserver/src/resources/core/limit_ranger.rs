@@ -1,8 +1,8 @@
-//! The admission plugin LimitRanger: containers get the defaults of their namespace's LimitRanges,
-//! and a container, pod or claim that asks for too much or too little is refused.
+//! The LimitRanger admission plugin. It gives containers the defaults of their namespace's
+//! LimitRanges, and rejects a container, pod or claim that requests too much or too little.
 //!
-//! Invariant: limits count when something is made, when a pod is resized and when a claim changes,
-//! so that a pod that runs can always be updated otherwise.
+//! Invariant: limits apply only when an object is created, a pod is resized or a claim changes, so
+//! that other updates of a running pod are always possible.
 
 use std::collections::BTreeMap;
 
@@ -17,15 +17,15 @@ use crate::status::{Status, aggregated};
 use crate::validation::edit;
 
 const ANNOTATION: &str = "kubernetes.io/limit-ranger";
-/// The lists of containers, and what the annotation calls one of each.
+/// The container lists of a pod, each with the term that the annotation uses for its containers.
 const CONTAINERS: [(&str, &str); 2] =
     [("containers", "container"), ("initContainers", "init container")];
 
-/// The plugin.
+/// The LimitRanger admission plugin.
 #[derive(Debug)]
 pub(crate) struct LimitRanger;
 
-/// What limits there are for.
+/// The kinds of objects that a LimitRange applies to.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum LimitTarget {
     Pod,
@@ -33,7 +33,8 @@ enum LimitTarget {
 }
 
 impl LimitTarget {
-    /// *Shape*: none where a request is free of limits.
+    /// Returns the kind of object whose limits apply to a request. *Shape*: `None` if no limits
+    /// apply to the request.
     fn by(target: &Target, old: Option<&Value>) -> Option<Self> {
         let (row, subresource) = (&target.resource, target.subresource.as_deref());
         let limited = match (row.group(), row.plural(), subresource) {
@@ -88,7 +89,7 @@ impl Plugin for LimitRanger {
     }
 }
 
-/// What each LimitRange of a namespace says.
+/// Returns the `spec.limits` of each LimitRange in a namespace.
 async fn ranges(registry: &Registry, namespace: &str) -> Result<Vec<Vec<Value>>, Status> {
     let Some(row) = registry.resource("", "v1", "limitranges") else { return Ok(Vec::new()) };
     let there = registry.cache(&row).all_in_namespace(namespace).await;
@@ -103,7 +104,8 @@ async fn ranges(registry: &Registry, namespace: &str) -> Result<Vec<Vec<Value>>,
     limits.collect()
 }
 
-/// Gives the containers of a pod what they do not say themselves, and notes it on the pod.
+/// Sets the default requests and limits that a pod's containers do not specify, and records the
+/// changes in an annotation on the pod.
 fn fill_pod(pod: &mut Value, range: &[Value]) {
     let mut notes = Vec::new();
     let sides = [
@@ -129,14 +131,16 @@ fn fill_pod(pod: &mut Value, range: &[Value]) {
     }
 }
 
-/// The defaults of containers, by resource; the last of several counts.
+/// Returns the container defaults by resource name. If several limits set a default, the last one
+/// wins.
 fn defaults_of<'r>(range: &'r [Value], field: &str) -> BTreeMap<&'r str, &'r Value> {
     let limits = range.iter().filter(|limit| limit["type"] == "Container");
     let amounts = limits.filter_map(|limit| limit[field].as_object()).flatten();
     amounts.map(|(name, amount)| (name.as_str(), amount)).collect()
 }
 
-/// The names of what was filled in.
+/// Sets the missing requests or limits of a container, and returns the names of the resources that
+/// were set.
 fn fill_container<'r>(
     container: &mut Value,
     side: &str,
@@ -181,7 +185,7 @@ fn faults_of_pod(pod: &Value, range: &[Value]) -> Vec<String> {
     faults
 }
 
-/// Of a claim only the requests count.
+/// Returns a claim's limit violations. Only the claim's requests are checked.
 fn faults_of_claim(claim: &Value, range: &[Value]) -> Vec<String> {
     const CLAIM: &str = "PersistentVolumeClaim";
     let requests = Amounts::of_json(&claim["spec"]["resources"]["requests"]);
@@ -201,12 +205,12 @@ fn faults_of_claim(claim: &Value, range: &[Value]) -> Vec<String> {
     faults
 }
 
-/// The faults that are found for the amounts of a JSON object.
+/// Applies a check to each quantity in a JSON resource list, and collects the violations.
 fn each(amounts: &Value, fault: impl Fn(&str, &Quantity) -> Option<String>) -> Vec<String> {
     Amounts::of_json(amounts).iter().filter_map(|(name, amount)| fault(name, amount)).collect()
 }
 
-/// What a container, pod or claim asks for.
+/// The resource requests and limits of a container, pod or claim.
 struct ResourceDemand {
     requests: Amounts,
     limits: Amounts,
@@ -259,7 +263,7 @@ impl ResourceDemand {
     }
 }
 
-/// Compat: ratios are those of floats.
+/// Returns a quantity in milli-units as a float. Compat: Kubernetes computes ratios with floats.
 #[expect(clippy::cast_precision_loss, reason = "as in Kubernetes")]
 fn thousandths(quantity: &Quantity) -> f64 {
     quantity.amount().thousandths() as f64

@@ -1,4 +1,4 @@
-//! The kinds of the core group.
+//! The kinds of the core API group.
 
 pub(crate) mod amounts;
 pub(crate) mod binding;

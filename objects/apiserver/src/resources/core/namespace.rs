@@ -1,4 +1,5 @@
-//! Namespace: where named things live; it goes away only when nothing is left in it.
+//! Namespace: a scope for object names. A deleted namespace is removed only after all objects in it
+//! are gone.
 
 use jiff::Timestamp;
 use schema::Value;
@@ -22,7 +23,7 @@ use crate::validation::at::At;
 use crate::validation::edit::{self, make, set};
 use crate::validation::metadata::{self, NameRule};
 
-/// What the server knows of Namespace.
+/// The definition of the Namespace kind.
 pub(crate) const KIND: Kind = Kind {
     hooks: Hooks {
         name: NameRule::Label,
@@ -47,10 +48,11 @@ pub(crate) const KIND: Kind = Kind {
     ..Kind::of("", "Namespace")
 };
 
-/// Namespaces that are never deleted.
+/// The namespaces that may not be deleted.
 const IMMORTAL: [&str; 3] = ["default", "kube-system", "kube-public"];
 
-/// The first deletion of a namespace marks it; it goes when its `spec.finalizers` are gone.
+/// Decides how to delete a namespace. The first deletion marks the namespace as terminating, and it
+/// is removed once its `spec.finalizers` are empty.
 fn deletion(
     row: &ServedResource,
     options: &DeleteOptions,
@@ -104,10 +106,11 @@ fn check_preconditions(
     Ok(())
 }
 
-/// Selectors find a namespace by its name through this label.
+/// The label that lets selectors match a namespace by its name.
 const NAME_LABEL: &str = "kubernetes.io/metadata.name";
 
-/// The finalizer that the namespace controller removes when all is gone.
+/// The finalizer that the namespace controller removes after all objects in the namespace are
+/// deleted.
 const OWN_FINALIZER: &str = "kubernetes";
 
 fn default(namespace: &mut Value) {
@@ -137,7 +140,8 @@ fn prepare_create(namespace: &mut Value) {
     set(spec, "finalizers", list);
 }
 
-/// Only the door `namespaces/finalize` changes the finalizers.
+/// Keeps the old status and `spec.finalizers`. Only the `namespaces/finalize` subresource may
+/// change the finalizers.
 fn prepare_update(new: &mut Value, old: &Value) {
     edit::take_from(new, old, "status");
     let was = old.get("spec").cloned().unwrap_or_default();

@@ -18,7 +18,7 @@ use crate::validation::edit::{self, make, set};
 use crate::validation::ip;
 use crate::validation::metadata::NameRule;
 
-/// What the server knows of Node.
+/// The definition of the Node kind.
 pub(crate) const KIND: Kind = Kind {
     hooks: Hooks {
         name: NameRule::Subdomain,
@@ -64,7 +64,8 @@ fn default(node: &mut Value) {
     });
 }
 
-/// What the admission plugin TaintNodesByCondition adds: no pods before the node says it is ready.
+/// Implements the TaintNodesByCondition admission plugin: adds the not-ready taint, so that no pods
+/// are scheduled until the node reports that it is ready.
 fn taint_as_not_ready(node: &mut Value) {
     const NOT_READY: &str = "node.kubernetes.io/not-ready";
     let Some(spec) = make(node, "spec") else { return };
@@ -78,13 +79,13 @@ fn taint_as_not_ready(node: &mut Value) {
     }
 }
 
-/// Drops what no kubelet reads any more.
+/// Drops the dynamic kubelet configuration fields, which kubelets have stopped reading.
 fn without_config(node: &mut Value) {
     edit::with(node, "spec", |spec| edit::remove(spec, "configSource"));
     edit::with(node, "status", |status| edit::remove(status, "config"));
 }
 
-/// What is said of labels of nodes that have newer names.
+/// Returns the warning for a deprecated node label, or `None` for any other label.
 pub(crate) fn replaced_label(label: &str) -> Option<&'static str> {
     Some(match label {
         "beta.kubernetes.io/arch" => "deprecated since v1.14; use \"kubernetes.io/arch\" instead",
@@ -124,7 +125,7 @@ fn warnings(new: &Value, old: Option<&Value>) -> Vec<String> {
 }
 
 fn create(node: &At, errors: &mut FieldErrors) {
-    // Compat: the path says metadata.
+    // Compat: kube-apiserver reports errors in taints under `metadata.taints`.
     taints::validate(
         &node.reported_as("metadata.taints").with(node.at("spec.taints").value),
         errors,
@@ -145,7 +146,7 @@ fn create(node: &At, errors: &mut FieldErrors) {
     }
 }
 
-/// What the node says that it knows: names in order, each once.
+/// Validates the features that a node declares: the names must be well-formed, sorted and unique.
 fn declared_features(list: &At, errors: &mut FieldErrors) {
     const SHAPE: &str = "must start with an UpperCamelCase segment, with subsequent segments \
         separated by '/' (e.g., MyFeature or MyFeature/mySubFeature), and contain only \
@@ -241,7 +242,7 @@ const COLUMNS: Printer = Printer::of(&[
 ]);
 
 fn node_status(node: &Value) -> String {
-    // The last condition of a type counts, should there be several.
+    // If there are several `Ready` conditions, the last one is used.
     let ready = items(node, "status.conditions").iter().rfind(|c| text(c, "type") == "Ready");
     let ready = match ready.map(|condition| text(condition, "status")) {
         None => "Unknown",

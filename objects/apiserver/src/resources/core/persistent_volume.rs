@@ -17,7 +17,7 @@ use crate::validation::checks;
 use crate::validation::edit::{self, add_finalizer, fill, make, set};
 use crate::validation::metadata::NameRule;
 
-/// What the server knows of PersistentVolume.
+/// The definition of the PersistentVolume kind.
 pub(crate) const KIND: Kind = Kind {
     hooks: Hooks {
         name: NameRule::Subdomain,
@@ -58,7 +58,7 @@ pub(crate) const KIND: Kind = Kind {
     ..Kind::of("", "PersistentVolume")
 };
 
-/// Sources that Kubernetes warns about in a pod, but not in a PersistentVolume.
+/// The volume sources that Kubernetes warns about in a pod, but not in a PersistentVolume.
 const SOURCES_WITHOUT_WARNING: [&str; 3] = ["gitRepo", "flocker", "quobyte"];
 
 fn warnings(volume: &At) -> Vec<String> {
@@ -140,7 +140,7 @@ fn volume(spec: &At, errors: &mut FieldErrors) {
         capacity.required(errors, "");
     }
     if capacity.len() != 1 || !capacity.key("storage").is_set() {
-        // An empty map is shown as an absent one: normalisation has dropped it.
+        // The error shows an empty map as absent, because normalization has dropped the map.
         capacity.not_supported_as(errors, capacity.value.into(), &["storage"]);
     }
     for (_, amount) in capacity.entries() {

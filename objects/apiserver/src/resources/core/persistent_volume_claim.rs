@@ -18,7 +18,7 @@ use crate::validation::checks;
 use crate::validation::edit::{self, add_finalizer, fill, make, set, with};
 use crate::validation::metadata::NameRule;
 
-/// What the server knows of PersistentVolumeClaim.
+/// The definition of the PersistentVolumeClaim kind.
 pub(crate) const KIND: Kind = Kind {
     hooks: Hooks {
         name: NameRule::Subdomain,
@@ -48,7 +48,7 @@ pub(crate) const KIND: Kind = Kind {
     ..Kind::of("", "PersistentVolumeClaim")
 };
 
-/// The class, as it was once named.
+/// The deprecated annotation that named the storage class before `storageClassName` existed.
 pub(super) const OLD_CLASS: &str = "volume.beta.kubernetes.io/storage-class";
 
 fn warnings(claim: &At) -> Vec<String> {
@@ -63,14 +63,14 @@ fn warnings(claim: &At) -> Vec<String> {
     warnings
 }
 
-/// Warnings of a claim's spec, also in a template.
+/// Adds the warnings for the spec of a claim or of a claim template.
 pub(crate) fn warnings_of_spec(spec: &At, warnings: &mut Vec<String>) {
     for side in ["resources.requests", "resources.limits"] {
         amounts::part_of_a_byte(&spec.at(side).key("storage"), warnings);
     }
 }
 
-/// Fills a claim.
+/// Sets the defaults of a PersistentVolumeClaim.
 pub(crate) fn default_claim(claim: &mut Value) {
     if let Some(status) = make(claim, "status") {
         fill(status, "phase", "Pending");
@@ -86,7 +86,7 @@ pub(crate) fn default_claim(claim: &mut Value) {
 const ACCESS_MODES: [&str; 4] =
     ["ReadOnlyMany", "ReadWriteMany", "ReadWriteOnce", "ReadWriteOncePod"];
 
-/// How storage may be accessed.
+/// Validates the access modes of a volume or claim.
 pub(crate) fn access_modes(modes: &At, errors: &mut FieldErrors) {
     for mode in modes.items() {
         if !ACCESS_MODES.contains(&mode.text()) {
@@ -102,12 +102,12 @@ pub(crate) fn access_modes(modes: &At, errors: &mut FieldErrors) {
     }
 }
 
-/// What a new claim asks for.
+/// Validates the spec of a new claim.
 pub(crate) fn validate_claim_spec(spec: &At, errors: &mut FieldErrors) {
     claim_spec(spec, true, errors);
 }
 
-/// Validates a claim's spec. The data source is immutable, so it is checked only once.
+/// Validates a claim's spec. The data source is immutable, so it is validated only for a new claim.
 fn claim_spec(spec: &At, is_new: bool, errors: &mut FieldErrors) {
     let modes = spec.at("accessModes");
     if modes.is_empty() {
@@ -132,7 +132,7 @@ fn claim_spec(spec: &At, is_new: bool, errors: &mut FieldErrors) {
     checks::optional_format(&attributes, errors, formats::dns_subdomain);
 }
 
-/// What new storage is filled from.
+/// Validates `dataSource` and `dataSourceRef`, which name the object that populates the new volume.
 fn copied_from(spec: &At, errors: &mut FieldErrors) {
     let (source, reference) = (spec.at("dataSource"), spec.at("dataSourceRef"));
     for at in [&source, &reference].into_iter().filter(|at| at.is_set()) {
@@ -146,7 +146,7 @@ fn copied_from(spec: &At, errors: &mut FieldErrors) {
         checks::optional_format(&group, errors, formats::dns_subdomain);
         checks::optional_format(&at.of_any_type().at("namespace"), errors, formats::dns_label);
     }
-    // Compat: what is shown of the spec is empty.
+    // Compat: these errors show the spec as an empty object.
     let empty = || json!({});
     if !source.is_set() || !reference.is_set() {
         return;
@@ -162,7 +162,8 @@ fn copied_from(spec: &At, errors: &mut FieldErrors) {
     }
 }
 
-/// Fills the field that a claim from before Kubernetes 1.24 lacks, and drops nothing.
+/// Fills in `dataSource` or `dataSourceRef` from the other field, for claims stored before
+/// Kubernetes 1.24. Never drops a field.
 fn copy_data_source(spec: &mut Value) {
     let (old, new) = (spec.get("dataSource").cloned(), spec.get("dataSourceRef").cloned());
     match (old, new) {
@@ -174,10 +175,10 @@ fn copy_data_source(spec: &mut Value) {
     }
 }
 
-/// The two fields for what to copy from say the same.
+/// Makes `dataSource` and `dataSourceRef` of a new claim consistent.
 ///
-/// Compat: the old one is dropped when it names what only the new one can; the new one, when it
-/// names another namespace.
+/// Compat: `dataSource` is dropped if it names a kind that only `dataSourceRef` supports.
+/// `dataSourceRef` is dropped if it names another namespace.
 fn data_sources(spec: &mut Value) {
     let mut take = |field| spec.as_object_mut().and_then(|spec| spec.remove(field));
     let (old, new) = (take("dataSource"), take("dataSourceRef"));
@@ -221,12 +222,12 @@ fn update_claim(new: &At, old: &At, errors: &mut FieldErrors) {
     }
     let size = |at: At| Amount::of_json(at.value).unwrap_or(Amount::ZERO);
     let asked = spec.at("resources.requests.storage");
-    // Compat: what is asked for may shrink again, down to more than there is.
+    // Compat: the storage request may be reduced, as long as it stays above the current capacity.
     let shrinks = size(asked) < size(was.at("resources.requests.storage"));
     if shrinks && size(asked) <= size(old.at("status.capacity.storage")) {
         asked.forbidden(errors, "field can not be less than status.capacity");
     }
-    // Compat: the path is without its beginning.
+    // Compat: the error's field path omits the `spec` prefix.
     let (mode, before) = (spec.at("volumeMode"), was.at("volumeMode"));
     checks::immutable(&new.reported_as("volumeMode").with(mode.value), &before, errors);
 }
@@ -249,7 +250,8 @@ const COLUMNS: Printer = Printer::of(&[
     MODE,
 ]);
 
-/// What a claim says of its volume, as soon as it has one.
+/// Returns a column value that describes the claim's volume, or an empty string if the claim has no
+/// volume yet.
 fn of_volume(claim: &Value, says: impl Fn() -> String) -> String {
     if text(claim, "spec.volumeName").is_empty() { String::new() } else { says() }
 }

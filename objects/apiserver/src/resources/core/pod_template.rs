@@ -1,4 +1,4 @@
-//! PodTemplate: a template of pods that stands alone.
+//! PodTemplate: a standalone pod template.
 
 use serde_json::json;
 
@@ -9,7 +9,7 @@ use crate::tables::columns::{Column, NAME, Printer};
 use crate::tables::read::{labels, of_containers};
 use crate::validation::metadata::NameRule;
 
-/// What the server knows of PodTemplate.
+/// The definition of the PodTemplate kind.
 pub(crate) const KIND: Kind = Kind {
     hooks: Hooks {
         name: NameRule::Subdomain,

@@ -1,4 +1,4 @@
-//! ReplicationController: what ReplicaSet was, with a plain map as its selector.
+//! ReplicationController: the predecessor of ReplicaSet, with a plain label map as its selector.
 
 use schema::Value;
 use serde_json::json;
@@ -20,7 +20,7 @@ use crate::validation::checks;
 use crate::validation::edit::{self, fill, is_zero, make, set};
 use crate::validation::metadata::NameRule;
 
-/// What the server knows of ReplicationController.
+/// The definition of the ReplicationController kind.
 pub(crate) const KIND: Kind = Kind {
     hooks: Hooks {
         name: NameRule::Any,
@@ -29,7 +29,8 @@ pub(crate) const KIND: Kind = Kind {
         warnings: |new, old| pod::named_template_warnings(new, old, "spec.template"),
         create: |object, errors| {
             spec(&object.at("spec"), errors);
-            // Compat: the generated rule speaks last, and not of `generateName`.
+            // Compat: Kubernetes' generated name validation reports its error last, and does not
+            // check `generateName`.
             checks::optional_format(&object.at("metadata.name"), errors, formats::long_name);
         },
         update: |new, _, errors| spec(&new.at("spec"), errors),

@@ -1,4 +1,4 @@
-//! ResourceQuota: how much the objects of a namespace may use together.
+//! ResourceQuota: limits the total resources that the objects of a namespace may use.
 
 use std::collections::{BTreeSet, HashSet};
 
@@ -15,7 +15,7 @@ use crate::validation::at::At;
 use crate::validation::metadata::NameRule;
 use crate::validation::{checks, edit};
 
-/// What the server knows of ResourceQuota.
+/// The definition of the ResourceQuota kind.
 pub(crate) const KIND: Kind = Kind {
     hooks: Hooks {
         name: NameRule::Subdomain,
@@ -67,7 +67,7 @@ fn quota(spec: &At, errors: &mut FieldErrors) {
             scopes.invalid(errors, "unsupported scope");
             continue;
         }
-        // A repeated scope would only repeat its errors.
+        // Skip a repeated scope, which would only repeat the same errors.
         if !seen.insert(scope.text()) {
             continue;
         }
@@ -97,7 +97,8 @@ fn scope_fits(scope: &str, name: &str) -> bool {
 }
 
 fn scope_selector(selector: &At, errors: &mut FieldErrors) {
-    // Compat: the paths leave `scopeSelector` out of some, and the index of all.
+    // Compat: the field paths in these errors omit the index of the expression, as in
+    // kube-apiserver, which also omits `scopeSelector` from some paths.
     let list = selector.at("matchExpressions");
     for expression in list.items() {
         let (scope, operator) = (expression.at("scopeName"), expression.at("operator"));

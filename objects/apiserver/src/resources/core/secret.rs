@@ -18,7 +18,7 @@ use crate::validation::checks;
 use crate::validation::edit::{self, fill_zero};
 use crate::validation::metadata::NameRule;
 
-/// What the server knows of Secret.
+/// The defaults, validation, storage rules and table columns of Secret.
 pub(crate) const KIND: Kind = Kind {
     hooks: Hooks {
         name: NameRule::Subdomain,
@@ -47,7 +47,7 @@ pub(crate) const KIND: Kind = Kind {
     ..Kind::of("", "Secret")
 };
 
-/// Texts that the client sent in the clear become data.
+/// Merges the plain-text entries of `stringData` into `data`, base64-encoded.
 fn merge_text(secret: &mut Value) {
     let Some(map) = secret.as_object_mut() else { return };
     let Some(Value::Object(texts)) = map.remove("stringData") else { return };
@@ -127,7 +127,7 @@ fn json_file(data: &At, key: &str, errors: &mut FieldErrors) {
     }
 }
 
-/// What Go's decoder says of bytes that are not JSON object.
+/// Returns the error message of Go's JSON decoder if `bytes` is not a JSON object.
 fn not_an_object(bytes: &[u8]) -> Option<String> {
     match serde_json::from_slice::<Value>(bytes) {
         Ok(Value::Object(_) | Value::Null) => None,

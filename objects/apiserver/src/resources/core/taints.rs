@@ -1,4 +1,4 @@
-//! Taints of nodes, and the effects that they share with tolerations.
+//! Validation of node taints, and of the effects that taints share with tolerations.
 
 use std::collections::HashSet;
 
@@ -9,12 +9,12 @@ use crate::status::{BadValue, FieldErrors};
 use crate::validation::at::At;
 use crate::validation::checks;
 
-/// What a taint does.
+/// Validates the effect of a taint or toleration.
 pub(crate) fn effect(at: &At, errors: &mut FieldErrors) {
     checks::one_of(at, errors, &["NoSchedule", "PreferNoSchedule", "NoExecute"]);
 }
 
-/// The taints of a node: each key and effect once.
+/// Validates the taints of a node. Each pair of key and effect must be unique.
 pub(crate) fn validate(list: &At, errors: &mut FieldErrors) {
     let mut seen = HashSet::new();
     for taint in list.items() {
@@ -32,7 +32,7 @@ pub(crate) fn validate(list: &At, errors: &mut FieldErrors) {
             effect(&its_effect, errors);
         }
         if !seen.insert((key.text(), its_effect.text())) {
-            // Compat: shown are the names in Go.
+            // Compat: the error shows the Go field names.
             let time = taint.at("timeAdded").value;
             let shown = format!(
                 "{{\"Key\":{},\"Value\":{},\"Effect\":{},\"TimeAdded\":{time}}}",

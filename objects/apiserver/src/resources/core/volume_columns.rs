@@ -1,4 +1,4 @@
-//! Columns that the tables of volumes and of claims share.
+//! Table columns shared by PersistentVolume and PersistentVolumeClaim.
 
 use serde_json::json;
 

@@ -1,4 +1,5 @@
-//! Volumes of pods and claims of storage: the sources that a cluster of our size meets.
+//! Validation of pod volumes and storage claims, for the volume sources that are common in small
+//! clusters.
 //!
 //! Vendor-specific sources are recognized and counted, but their fields are not checked.
 
@@ -17,7 +18,7 @@ use crate::validation::checks;
 
 const FILE_MODE: &str = "must be a number between 0 and 0777 (octal), both inclusive";
 
-/// Checks a pod's volumes and returns those in order, by name: only they can be mounted.
+/// Validates a pod's volumes and returns the valid ones by name. Only valid volumes can be mounted.
 pub(crate) fn validate_all<'p, 'v>(
     list: &'p At<'p, 'v>,
     pod_name: Option<&str>,
@@ -67,7 +68,8 @@ fn claim_is_not_made_here(
     }
 }
 
-/// Every source there is, in the order in which a second one is refused.
+/// All volume sources, in validation order. If a volume sets several, all but the first are
+/// rejected.
 const SOURCES: [&str; 30] = [
     "emptyDir",
     "hostPath",
@@ -107,7 +109,7 @@ fn source(volume: &At, pod_name: Option<&str>, errors: &mut FieldErrors) {
         let source = volume.at(name);
         given += 1;
         if given > 1 {
-            // Compat: two of the names are spelt otherwise in what it says.
+            // Compat: kube-apiserver spells two of the source names differently in its errors.
             let shown = match *name {
                 "downwardAPI" => "downwarAPI",
                 "cephfs" => "cephFS",
@@ -209,7 +211,7 @@ fn key_to_path(item: &At, errors: &mut FieldErrors) {
 }
 
 fn shown_file(file: &At, list: &At, errors: &mut FieldErrors) {
-    // Compat: the paths do not say which item.
+    // Compat: the field paths in these errors omit the item's index.
     let path = list.reported_as("path").with(file.at("path").value);
     if checks::required(&path, errors) {
         file_path(&path, errors);
@@ -316,7 +318,7 @@ fn ephemeral(source: &At, volume: &At, pod_name: Option<&str>, errors: &mut Fiel
     }
 }
 
-/// The name of a storage driver.
+/// Validates the name of a storage driver.
 pub(crate) fn driver_name(at: &At, errors: &mut FieldErrors) {
     if !checks::required(at, errors) {
         return;
@@ -329,7 +331,7 @@ pub(crate) fn driver_name(at: &At, errors: &mut FieldErrors) {
     }
 }
 
-/// A path below some folder.
+/// Validates that a path is relative and stays inside its base directory.
 pub(crate) fn relative_path(at: &At, errors: &mut FieldErrors) {
     if at.text().starts_with('/') {
         at.invalid_as(errors, at.text(), "must be a relative path");
@@ -344,7 +346,7 @@ fn file_path(at: &At, errors: &mut FieldErrors) {
     }
 }
 
-/// No part of the path leads to the folder above.
+/// Rejects a path that contains a `..` element.
 pub(crate) fn no_steps_back(at: &At, errors: &mut FieldErrors) {
     if at.text().split('/').any(|part| part == "..") {
         at.invalid_as(errors, at.text(), "must not contain '..'");

@@ -1,4 +1,4 @@
-//! EndpointSlice: some of the addresses behind a service.
+//! EndpointSlice: a subset of the backend addresses of a Service.
 
 use std::collections::HashSet;
 
@@ -17,7 +17,7 @@ use crate::validation::edit::{each, fill};
 use crate::validation::metadata::NameRule;
 use crate::validation::{checks, ip};
 
-/// What the server knows of EndpointSlice.
+/// The defaults, validation, storage rules and table columns of EndpointSlice.
 pub(crate) const KIND: Kind = Kind {
     hooks: Hooks {
         name: NameRule::Subdomain,

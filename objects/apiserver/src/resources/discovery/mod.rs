@@ -1,3 +1,3 @@
-//! The kinds of the group `discovery.k8s.io`.
+//! The kinds in the `discovery.k8s.io` API group.
 
 pub(crate) mod endpoint_slice;

@@ -1,6 +1,8 @@
-//! Event of the newer group. One stored object has two forms, one per API group.
+//! Event in the `events.k8s.io` group. The same stored object is also served, in a different form,
+//! in the core group.
 //!
-//! These functions see the stored form, that of the core group, and ask for more than it does.
+//! These functions receive the stored (core group) form, and validate it more strictly than the
+//! core group does.
 
 use schema::Value;
 use serde_json::Map;
@@ -16,7 +18,7 @@ use crate::validation::at::At;
 use crate::validation::checks;
 use crate::validation::metadata::{self, NameRule};
 
-/// What the server knows of Event.
+/// The validation, storage rules, conversions and table columns of Event.
 pub(crate) const KIND: Kind = Kind {
     hooks: Hooks { name: NameRule::Any, create, update, ..GENERIC },
     rule: ResourceRule {
@@ -97,7 +99,7 @@ fn update(new: &At, old: &At, errors: &mut FieldErrors) {
     checks::immutable_text(&shown.with(reporter.value), &was, errors);
 }
 
-/// The fields of a reference to an object and of an event's source, with their names in Go.
+/// The fields of an object reference and of an event source, each with its Go name.
 const REFERENCE: &[(&str, &str)] = &[
     ("kind", "Kind"),
     ("namespace", "Namespace"),
@@ -110,7 +112,7 @@ const REFERENCE: &[(&str, &str)] = &[
 
 const SOURCE: &[(&str, &str)] = &[("component", "Component"), ("host", "Host")];
 
-/// A part of an event as Go writes it: all of its fields, in their order there.
+/// Formats an event's object reference or source as Go does, with all fields in Go's order.
 fn in_go(part: &At) -> BadValue {
     let path = part.path();
     if path == "related" && !part.is_set() {
@@ -139,7 +141,7 @@ const FIELDS: FieldLabels = FieldLabels {
     words: UnknownFieldWords::NotSupported,
 };
 
-/// (served name, stored name)
+/// The fields that are renamed between the two groups, as (served name, stored name).
 const RENAMED: &[(&str, &str)] = &[
     ("regarding", "involvedObject"),
     ("note", "message"),

@@ -1,4 +1,5 @@
-//! The levels and schemas that every cluster has. Compat: the values of Kubernetes 1.37.
+//! The default priority levels and flow schemas of every cluster. Compat: the values of Kubernetes
+//! 1.37.
 
 use std::sync::{Arc, LazyLock};
 
@@ -9,10 +10,10 @@ use crate::access::user::{AUTHENTICATED, MASTERS, UNAUTHENTICATED};
 use crate::cache::ByName;
 use crate::fairness::CATCH_ALL;
 
-/// `true` on an object whose spec the server keeps at its default.
+/// The annotation that is `true` on objects whose spec the server resets to the default.
 pub(super) const AUTO_UPDATE: &str = "apf.kubernetes.io/autoupdate-spec";
 pub(super) const EXEMPT: &str = "exempt";
-/// The names of the schemas and levels that cannot be changed.
+/// The names of the flow schemas and priority levels that cannot be changed.
 pub(super) const MANDATORY: [&str; 2] = [EXEMPT, CATCH_ALL];
 
 pub(super) static LEVELS: LazyLock<ByName<Value>> = LazyLock::new(levels);
@@ -99,7 +100,8 @@ fn schema(precedence: u32, level: &str, flows: &str, subjects: &[&Value], rule: 
     spec
 }
 
-/// The spec that a default object must have. The numbers of the exempt level are the user's.
+/// Returns the spec that a default object must have. The user's values in `spec.exempt` are
+/// preserved.
 pub(super) fn spec_for(default: &Value, object: &Value) -> Value {
     let mut spec = default["spec"].clone();
     if let Some(map) = spec.as_object_mut()

@@ -1,4 +1,4 @@
-//! FlowSchema: which requests share a level of priority.
+//! FlowSchema: assigns requests to a priority level.
 
 use std::cmp::Ordering;
 
@@ -18,7 +18,7 @@ use crate::validation::checks;
 use crate::validation::edit::{self, fill_zero, make};
 use crate::validation::metadata::NameRule;
 
-/// What the server knows of FlowSchema.
+/// The defaults, validation, storage rules and table columns of FlowSchema.
 pub(crate) const KIND: Kind = Kind {
     hooks: Hooks {
         name: NameRule::Subdomain,

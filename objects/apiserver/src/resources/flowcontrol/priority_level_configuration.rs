@@ -1,4 +1,4 @@
-//! PriorityLevelConfiguration: how many requests of a level run at a time.
+//! PriorityLevelConfiguration: limits how many requests of a priority level run concurrently.
 
 use schema::Value;
 use serde_json::json;
@@ -15,7 +15,7 @@ use crate::validation::checks;
 use crate::validation::edit::{self, fill, fill_zero, make};
 use crate::validation::metadata::NameRule;
 
-/// What the server knows of PriorityLevelConfiguration.
+/// The defaults, validation, storage rules and table columns of PriorityLevelConfiguration.
 pub(crate) const KIND: Kind = Kind {
     hooks: Hooks {
         name: NameRule::Subdomain,

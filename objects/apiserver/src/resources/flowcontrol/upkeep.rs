@@ -1,8 +1,8 @@
-//! Gives the stored schemas and levels to the running server, keeps the default ones in the store,
-//! and marks schemas whose level is missing.
+//! Applies the stored flow schemas and priority levels to the running server, maintains the default
+//! objects in the store, and marks flow schemas whose priority level is missing.
 //!
-//! Invariant: a default object that is missing counts as if it were there. So the server works
-//! before they are written, and deleting one never locks a client out.
+//! Invariant: a missing default object is treated as if it existed. The server therefore works
+//! before the defaults are written, and deleting a default never locks a client out.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -21,23 +21,26 @@ use crate::status::quoted;
 use crate::tables::read::text;
 
 const GROUP: &str = "flowcontrol.apiserver.k8s.io";
-/// Compat: the managers of the default objects, and of the condition `Dangling`.
+/// Compat: the field managers of the default objects and of the `Dangling` condition.
 const PRODUCER: &str = "api-priority-and-fairness-config-producer-v1";
 const CONSUMER: &str = "api-priority-and-fairness-config-consumer-v1";
-/// How often the defaults are restored. Not at each change: servers of two releases would fight.
+/// How often the default objects are restored. They are not restored on every change, because
+/// servers of two releases would keep overwriting each other.
 const RESTORE_INTERVAL: Duration = Duration::from_secs(10);
 const LENDING_INTERVAL: Duration = Duration::from_secs(1);
-/// Between two looks at changed objects.
+/// The delay between two passes over changed objects.
 const PAUSE: Duration = Duration::from_millis(50);
 
-/// Priority and fairness by the default objects, for a server with so many seats.
+/// Creates the priority and fairness state from the default objects, for a server with `seats`
+/// seats.
 pub(crate) fn with_defaults(seats: usize) -> Fairness {
     let fairness = Fairness::new(seats);
     fairness.configure(&SCHEMAS, &LEVELS);
     fairness
 }
 
-/// Runs for ever. Without `fairness` it only keeps the default objects.
+/// Maintains the default objects and keeps `fairness` configured, forever. Without `fairness` it
+/// only maintains the default objects.
 pub(crate) async fn keep(registry: &Registry, fairness: Option<&Fairness>) {
     let objects = |plural, manager| Some(SystemObjects::of(registry, GROUP, plural)?.by(manager));
     let (Some(schema_objects), Some(level_objects), Some(statuses)) = (
@@ -67,7 +70,8 @@ pub(crate) async fn keep(registry: &Registry, fairness: Option<&Fairness>) {
             let levels = completed(levels, &LEVELS);
             let writes =
                 schemas.values().filter_map(|it| dangling(&statuses, it, &levels)).collect();
-            // Order: clients take the condition as the sign that their schema counts.
+            // Order: configure before writing the condition, because clients take the condition to
+            // mean that their flow schema is in effect.
             fairness.configure(&completed(schemas, &SCHEMAS), &levels);
             if !statuses.write_all(writes).await {
                 changed.notify_one();
@@ -112,7 +116,8 @@ fn restoring(stored: &ByName<Value>, defaults: &ByName<Value>) -> Vec<SystemWrit
             _ => None,
         };
         let Some(default) = defaults.get(name) else {
-            // A default of another release.
+            // An auto-updated object that is not among the defaults is a default of another
+            // release.
             writes.extend((stated == Some(true)).then_some(SystemWrite::Delete(new)));
             continue;
         };
@@ -129,7 +134,8 @@ fn restoring(stored: &ByName<Value>, defaults: &ByName<Value>) -> Vec<SystemWrit
     writes
 }
 
-/// The write that makes the condition of a schema true to the levels, if it is not.
+/// Returns the write that corrects a flow schema's `Dangling` condition, or `None` if the condition
+/// is already correct.
 fn dangling(
     objects: &SystemObjects<'_>,
     schema: &Value,

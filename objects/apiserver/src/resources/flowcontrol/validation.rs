@@ -1,4 +1,4 @@
-//! Checks of a FlowSchema's rules, and of the objects that cannot be changed.
+//! Validation of FlowSchema rules, and of the mandatory objects that cannot be changed.
 
 use schema::Value;
 use values::formats;
@@ -11,11 +11,11 @@ use crate::validation::checks;
 
 const VERBS: [&str; 9] =
     ["create", "delete", "deletecollection", "get", "list", "patch", "proxy", "update", "watch"];
-/// Each kind of subject, and its field.
+/// Each kind of subject, with the field that holds its details.
 const SUBJECTS: [(&str, &str); 3] =
     [("Group", "group"), ("ServiceAccount", "serviceAccount"), ("User", "user")];
 
-/// Refuses a mandatory object whose spec is not the default.
+/// Rejects a mandatory object whose spec differs from the default.
 pub(super) fn mandatory(object: &At, defaults: &ByName<Value>, errors: &mut FieldErrors) {
     let name = object.text_of("metadata.name");
     let Some(default) = defaults.get(name).filter(|_| MANDATORY.contains(&name)) else { return };
@@ -26,7 +26,7 @@ pub(super) fn mandatory(object: &At, defaults: &ByName<Value>, errors: &mut Fiel
     }
 }
 
-/// The subjects and patterns of one rule.
+/// Validates the subjects, resource rules and non-resource rules of one policy rule.
 pub(super) fn rule(rule: &At, errors: &mut FieldErrors) {
     rule.at("subjects").items().for_each(|it| subject(&it, errors));
     rule.at("resourceRules").items().for_each(|it| resources(&it, errors));
@@ -63,7 +63,8 @@ fn account(account: &At, errors: &mut FieldErrors) {
     checks::optional_format(&namespace, errors, formats::dns_label);
 }
 
-/// Checks a list that is `*` alone or some names. Returns whether it is names.
+/// Validates a list that holds either only `*` or specific names. Returns true if the list has no
+/// `*`.
 fn names(list: &At, plural: &str, if_empty: Option<&str>, errors: &mut FieldErrors) -> bool {
     let has_star = list.items().any(|item| item.text() == "*");
     if let Some(words) = if_empty.filter(|_| list.is_empty()) {

@@ -1,7 +1,7 @@
-//! `metrics.k8s.io` for simulated nodes and their pods, which `kubectl top` and autoscalers read.
+//! Serves `metrics.k8s.io` for simulated nodes and their pods, for `kubectl top` and autoscalers.
 //!
-//! Invariants: nothing is stored and no other server is asked, so the group is there whenever the
-//! API server is. Real nodes, stopped ones, and the pods of both have no metrics.
+//! Invariants: nothing is stored and no other server is queried, so the group is available whenever
+//! the API server is. Real nodes, stopped nodes and their pods have no metrics.
 
 mod usage;
 
@@ -23,9 +23,9 @@ use usage::ResourceUsage;
 
 const GROUP: &str = "metrics.k8s.io";
 
-/// What the server knows of NodeMetrics.
+/// The request handling and table columns of NodeMetrics.
 pub(super) const NODE: Kind = Kind { name: "NodeMetrics", ..POD };
-/// What the server knows of PodMetrics.
+/// The request handling and table columns of PodMetrics.
 pub(super) const POD: Kind =
     Kind { printer: COLUMNS, behaviour: &InventedMetrics, ..Kind::of(GROUP, "PodMetrics") };
 
@@ -41,7 +41,7 @@ fn total(metrics: &Value) -> Value {
     parts.map(|it| ResourceUsage::read(&it["usage"])).sum::<ResourceUsage>().to_json()
 }
 
-/// Adds the group to what a new registry serves.
+/// Registers the metrics API group with a new registry.
 pub(crate) fn serve(registry: &Registry) {
     let facts = ["v1", "v1beta1"].map(|it| include_str!("facts.txt").replace("VERSION", it));
     let schema = schema::facts::parse_own(&facts.concat()).expect("the facts are valid");
@@ -127,7 +127,7 @@ fn of_node(pods: &[Arc<Object>]) -> Value {
     json!({"usage": pods.iter().map(of_pod).sum::<ResourceUsage>().to_json()})
 }
 
-/// Makes a whole object of the metrics of a pod or node.
+/// Builds a complete API object from the metrics of a pod or node.
 fn complete(
     registry: &Registry,
     target: &Target,
@@ -143,7 +143,7 @@ fn complete(
         metrics["metadata"]["namespace"] = json!(namespace);
     }
     metrics["timestamp"] = json!(now);
-    // The autoscaler distrusts a new pod for one window.
+    // Keep the window short, because the autoscaler ignores a new pod's metrics for one window.
     metrics["window"] = json!("1s");
     let (shape, revision) = (registry.cache(row).shape(), measured.revision());
     let key = shape.key(measured.namespace(), measured.name());

@@ -1,4 +1,5 @@
-//! The resource usage of a simulated pod: from its annotations, else close to zero.
+//! The resource usage of a simulated pod. It comes from the pod's annotations, and is close to zero
+//! without them.
 
 use schema::Value;
 use serde_json::json;
@@ -7,10 +8,10 @@ use values::quantity::Amount;
 use crate::tables::read::items;
 
 const KIB: i128 = 1024 * 1000;
-/// What a container uses if its pod has no valid annotation.
+/// The usage of a container whose pod has no valid usage annotation.
 const IDLE: ResourceUsage = ResourceUsage { cpu: 1, memory: 8 * 1024 * KIB };
 
-/// *Units*: thousandths of a core, and of a byte.
+/// CPU and memory usage. *Units*: thousandths of a core and thousandths of a byte.
 #[derive(Debug, Clone, Copy, Default)]
 pub(super) struct ResourceUsage {
     cpu: i128,
@@ -34,7 +35,7 @@ impl std::iter::Sum for ResourceUsage {
     }
 }
 
-/// The containers that run, with what each uses.
+/// Returns the running containers of a pod, each with its resource usage.
 pub(super) fn of_containers(pod: &Value) -> impl Iterator<Item = (&Value, ResourceUsage)> {
     let lists = [
         ("spec.initContainers", "status.initContainerStatuses"),
@@ -53,7 +54,8 @@ pub(super) fn of_containers(pod: &Value) -> impl Iterator<Item = (&Value, Resour
     })
 }
 
-/// The share of one of `count` containers in what the annotation says.
+/// Returns one container's share of the usage in the pod's annotation, for a pod with `count`
+/// running containers.
 fn annotated(pod: &Value, container: &Value, resource: &str, count: i128) -> Option<i128> {
     let annotation = &pod["metadata"]["annotations"][format!("engram.dev/{resource}-usage")];
     let Some(percent) = annotation.as_str()?.strip_suffix('%') else {
@@ -64,7 +66,7 @@ fn annotated(pod: &Value, container: &Value, resource: &str, count: i128) -> Opt
     Some(request * i128::from(percent.parse::<u16>().ok()?) / 100)
 }
 
-/// In thousandths, and small enough that no sum or product overflows.
+/// Parses a quantity into thousandths, clamped so that no sum or product overflows.
 fn amount(quantity: &Value) -> Option<i128> {
     Some(Amount::of_json(quantity)?.thousandths().clamp(0, i64::MAX.into()))
 }

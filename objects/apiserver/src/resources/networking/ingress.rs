@@ -1,4 +1,4 @@
-//! Ingress: how requests from outside reach services.
+//! Ingress: routes requests from outside the cluster to Services.
 
 use async_trait::async_trait;
 use schema::Value;
@@ -19,7 +19,7 @@ use crate::validation::at::At;
 use crate::validation::metadata::NameRule;
 use crate::validation::{checks, edit, ip};
 
-/// What the server knows of Ingress.
+/// The validation, admission, storage rules and table columns of Ingress.
 pub(crate) const KIND: Kind = Kind {
     hooks: Hooks {
         name: NameRule::Subdomain,
@@ -35,7 +35,7 @@ pub(crate) const KIND: Kind = Kind {
     ..Kind::of("networking.k8s.io", "Ingress")
 };
 
-/// Where the class stood before the spec had a field for it.
+/// The legacy annotation that held the ingress class before `spec.ingressClassName` existed.
 const CLASS: &str = "kubernetes.io/ingress.class";
 
 fn warnings(ingress: &Value, old: Option<&Value>) -> Vec<String> {
@@ -50,7 +50,8 @@ struct Ingresses;
 
 #[async_trait]
 impl Behaviour for Ingresses {
-    /// The admission plugin DefaultIngressClass: an Ingress without a class gets the default one.
+    /// Implements the DefaultIngressClass admission plugin: a new Ingress without a class gets the
+    /// default class.
     async fn admit(
         &self,
         registry: &Registry,
@@ -196,7 +197,8 @@ const COLUMNS: Printer = Printer::of(&[
     AGE,
 ]);
 
-/// The first hosts. Compat: rules without a host are no hosts, but count among those left out.
+/// Formats the first few hosts for the table. Compat: rules without a host are not listed, but
+/// count toward the number omitted.
 fn hosts(ingress: &Value) -> String {
     let rules = items(ingress, "spec.rules");
     let mut hosts = Vec::new();

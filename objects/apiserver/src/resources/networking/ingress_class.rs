@@ -1,4 +1,4 @@
-//! IngressClass: which program implements an Ingress.
+//! IngressClass: names the controller that implements an Ingress.
 
 use schema::Value;
 use serde_json::json;
@@ -14,7 +14,7 @@ use crate::validation::checks;
 use crate::validation::edit::{self, fill};
 use crate::validation::metadata::NameRule;
 
-/// What the server knows of IngressClass.
+/// The defaults, validation, storage rules and table columns of IngressClass.
 pub(crate) const KIND: Kind = Kind {
     hooks: Hooks {
         name: NameRule::Subdomain,
@@ -34,7 +34,7 @@ pub(crate) const KIND: Kind = Kind {
     ..Kind::of("networking.k8s.io", "IngressClass")
 };
 
-/// The annotation that says that a class is that of Ingresses which name none.
+/// The annotation that marks a class as the default for Ingresses that do not specify a class.
 pub(super) const DEFAULT: &str = "ingressclass.kubernetes.io/is-default-class";
 
 fn class(spec: &At, errors: &mut FieldErrors) {

@@ -1,4 +1,4 @@
-//! IPAddress: an address that a service has.
+//! IPAddress: an IP address that is allocated to a Service.
 
 use schema::Value;
 use serde_json::json;
@@ -12,7 +12,7 @@ use crate::validation::at::At;
 use crate::validation::metadata::NameRule;
 use crate::validation::{checks, ip};
 
-/// What the server knows of IPAddress.
+/// The validation and table columns of IPAddress.
 pub(crate) const KIND: Kind = Kind {
     hooks: Hooks {
         name: NameRule::Any,
@@ -30,7 +30,7 @@ pub(crate) const KIND: Kind = Kind {
     ..Kind::of("networking.k8s.io", "IPAddress")
 };
 
-/// An address in the one form it has.
+/// Validates that the name is an IP address in canonical form.
 fn name(name: &At, errors: &mut FieldErrors) {
     let text = name.text();
     match ip::parse(text) {
@@ -59,7 +59,7 @@ fn parent(parent: &At, errors: &mut FieldErrors) {
 }
 
 const COLUMNS: Printer = Printer {
-    // Compat: kube-apiserver's rows have the age in a cell that no column stands over.
+    // Compat: kube-apiserver's table rows include the age in an extra cell without a column header.
     extra_cells: &[AGE.cell],
     ..Printer::of(&[
         NAME,

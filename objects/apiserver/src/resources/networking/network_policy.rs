@@ -1,4 +1,4 @@
-//! NetworkPolicy: which pods may talk to each other.
+//! NetworkPolicy: controls which pods may communicate with each other.
 
 use schema::Value;
 use serde_json::json;
@@ -13,7 +13,7 @@ use crate::validation::edit::{each, fill, is_zero, make, set};
 use crate::validation::metadata::NameRule;
 use crate::validation::{checks, ip};
 
-/// What the server knows of NetworkPolicy.
+/// The defaults, validation, storage rules and table columns of NetworkPolicy.
 pub(crate) const KIND: Kind = Kind {
     hooks: Hooks {
         name: NameRule::Subdomain,
@@ -65,7 +65,7 @@ fn policy(spec: &At, errors: &mut FieldErrors) {
     networks_given(spec, errors);
 }
 
-/// Compat: that a network is missing is said after everything else.
+/// Requires a `cidr` in each `ipBlock`. Compat: this error is reported after all others.
 fn networks_given(spec: &At, errors: &mut FieldErrors) {
     for (direction, peers) in [("ingress", "from"), ("egress", "to")] {
         for rule in spec.at(direction).items() {
@@ -109,7 +109,7 @@ fn policy_peer(peer: &At, errors: &mut FieldErrors) {
         if !network.is_empty() {
             ip::network(&network, errors);
         }
-        // Compat: what is taken from no network is not looked at.
+        // Compat: `except` is not validated if `cidr` is invalid.
         let is_network = ip::parse_network(network.text()).is_some();
         for except in block.at("except").items().filter(|_| is_network) {
             ip::network(&except, errors);

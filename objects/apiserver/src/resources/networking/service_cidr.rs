@@ -1,4 +1,4 @@
-//! ServiceCIDR: a range from which services get addresses.
+//! ServiceCIDR: an IP range from which cluster IPs are allocated to Services.
 
 use serde_json::json;
 
@@ -11,7 +11,7 @@ use crate::validation::at::At;
 use crate::validation::metadata::NameRule;
 use crate::validation::{checks, ip};
 
-/// What the server knows of ServiceCIDR.
+/// The validation, storage rules and table columns of ServiceCIDR.
 pub(crate) const KIND: Kind = Kind {
     hooks: Hooks {
         name: NameRule::Subdomain,
@@ -42,7 +42,7 @@ fn networks(list: &At, errors: &mut FieldErrors) {
         return list.required(errors, "at least one CIDR required");
     }
     if list.len() > 2 {
-        // Compat: shown is the spec.
+        // Compat: the error shows the whole spec.
         let shown = BadValue::Raw(format!("{{\"CIDRs\":{}}}", list.value));
         return list.invalid_as(errors, shown, "may only hold up to 2 values");
     }

@@ -9,16 +9,16 @@ use crate::registry::{Registry, refusals};
 use crate::status::{Status, quoted};
 use crate::validation::edit::{is_zero, set, take_from};
 
-/// The name by which this plugin is switched off.
+/// The name used to disable this admission plugin.
 const PLUGIN: &str = "RuntimeClass";
 const CLASSES: (&str, &str, &str) = ("node.k8s.io", "v1", "runtimeclasses");
 const NAME: &str = "runtimeClassName";
 const OTHER_OVERHEAD: &str =
     "pod rejected: Pod's Overhead doesn't match RuntimeClass's defined Overhead";
 
-/// Gives a new pod what its class says.
+/// Applies the overhead and scheduling constraints of its RuntimeClass to a new pod.
 ///
-/// *Errors*: 403 if there is no such class, or the pod says something else.
+/// *Errors*: 403 if the class does not exist, or the pod conflicts with it.
 pub(crate) async fn fill(
     registry: &Registry,
     row: &ServedResource,
@@ -33,7 +33,8 @@ pub(crate) async fn fill(
     filled.map_err(|why| refusals::of_admission(row, pod, &why))
 }
 
-/// Rejects a new pod whose overhead is not that of its class, also after a webhook has changed it.
+/// Rejects a new pod whose overhead differs from that of its RuntimeClass, even if a webhook
+/// changed it.
 pub(crate) async fn check(
     registry: &Registry,
     row: &ServedResource,
@@ -55,7 +56,8 @@ pub(crate) async fn check(
     Err(refusals::of_admission(row, pod, why))
 }
 
-/// Returns the class that a pod names, if it names one. *Errors*: 403 if it does not exist.
+/// Returns the RuntimeClass that a pod specifies, if any. *Errors*: 403 if the class does not
+/// exist.
 async fn class_of(
     registry: &Registry,
     row: &ServedResource,
@@ -85,7 +87,7 @@ fn add_overhead(spec: &mut Value, class: &Value) -> Result<(), String> {
     Ok(())
 }
 
-/// The amounts of a map, sorted by name.
+/// Returns the quantities of a resource list, sorted by resource name.
 fn amounts(map: &Value) -> Vec<(&String, Option<Amount>)> {
     let mut amounts: Vec<_> = map.as_object().into_iter().flatten().collect();
     amounts.sort_unstable_by_key(|(name, _)| *name);
@@ -113,9 +115,10 @@ fn add_nodes(spec: &mut Value, class: &Value) -> Result<(), String> {
     Ok(())
 }
 
-/// Tolerations without those that another one includes.
+/// Removes the tolerations that another toleration in the list already covers.
 fn merged(all: Vec<Value>) -> Vec<Value> {
-    // All pairs are compared. A longer list stays as it is, and tolerates the same taints.
+    // The comparison is quadratic, so a longer list is left unchanged. It tolerates the same taints
+    // either way.
     const COMPARED_MAX: usize = 256;
     if all.len() > COMPARED_MAX {
         return all;
@@ -132,7 +135,7 @@ fn merged(all: Vec<Value>) -> Vec<Value> {
     kept
 }
 
-/// Whether a toleration tolerates all that another one does.
+/// Returns whether the toleration `wide` tolerates every taint that the toleration `one` does.
 fn includes(wide: &Value, one: &Value) -> bool {
     fn text<'a>(toleration: &'a Value, field: &str) -> &'a str {
         toleration[field].as_str().unwrap_or_default()
@@ -153,7 +156,7 @@ fn includes(wide: &Value, one: &Value) -> bool {
         return false;
     }
     match operator {
-        // Compat: an absent operator of the other one does not count as `Equal`.
+        // Compat: a missing operator on the narrower toleration does not count as `Equal`.
         "" | "Equal" => one["operator"] == "Equal" && same("value"),
         "Exists" => true,
         _ => false,

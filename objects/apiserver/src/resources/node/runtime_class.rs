@@ -1,4 +1,4 @@
-//! RuntimeClass: which program runs the containers of a pod.
+//! RuntimeClass: selects the container runtime that runs a pod's containers.
 
 use serde_json::json;
 use values::formats;
@@ -14,13 +14,14 @@ use crate::validation::at::At;
 use crate::validation::checks;
 use crate::validation::metadata::NameRule;
 
-/// What the server knows of RuntimeClass.
+/// The validation, storage rules and table columns of RuntimeClass.
 pub(crate) const KIND: Kind = Kind {
     hooks: Hooks {
         name: NameRule::Subdomain,
         known_finalizers: false,
         create: |class, errors| {
-            // Compat: the generated rule speaks last, and counts in bytes; an update's does not.
+            // Compat: on create, kube-apiserver's generated rule for `handler` runs last and
+            // measures length in bytes. The rule on update does not.
             runtime(class, errors);
             checks::required_format(&class.at("handler"), errors, formats::short_name);
         },
@@ -42,7 +43,7 @@ pub(crate) const KIND: Kind = Kind {
 };
 
 fn runtime(class: &At, errors: &mut FieldErrors) {
-    // Compat: the path says limits.
+    // Compat: the field path in these errors is `overhead.limits`, not `overhead.podFixed`.
     let overhead = class.reported_as("overhead.limits");
     let overhead = overhead.with(class.at("overhead.podFixed").value);
     for (name, amount) in overhead.entries() {

@@ -1,10 +1,10 @@
-//! The authorizer of the mode Node: a node may read what its own pods need, and report on itself
-//! and on them.
+//! The Node authorizer: a node may read the objects that its own pods need, and report its own
+//! status and that of its pods.
 //!
-//! It applies only to users `system:node:NAME` in the group `system:nodes`. The admission plugin
-//! NodeRestriction checks what it cannot see, such as request bodies.
+//! It applies only to users `system:node:NAME` in the group `system:nodes`. The NodeRestriction
+//! admission plugin checks the parts that an authorizer cannot see, such as request bodies.
 //!
-//! Compat: kube-apiserver's node authorizer, with its words.
+//! Compat: the rules and messages match kube-apiserver's node authorizer.
 
 pub(crate) mod references;
 mod relations;
@@ -28,7 +28,7 @@ use crate::access::user::User;
 use crate::cache::{FollowEvent, Object};
 use crate::registry::Registry;
 
-/// Whose objects lead to nodes, by group and resource.
+/// The resources that are watched to relate objects to nodes, as (group, resource).
 const FOLLOWED: [(&str, &str); 5] = [
     ("", "pods"),
     ("", "persistentvolumes"),
@@ -36,31 +36,31 @@ const FOLLOWED: [(&str, &str); 5] = [
     ("resource.k8s.io", "resourceslices"),
     ("certificates.k8s.io", "podcertificaterequests"),
 ];
-/// What those name.
+/// The resources that the watched objects refer to.
 const NAMED: [&str; 5] =
     ["secrets", "configmaps", "persistentvolumeclaims", "serviceaccounts", "resourceclaims"];
-/// The namespace of the nodes' heartbeats.
+/// The namespace of the nodes' heartbeat Leases.
 const LEASES: &str = "kube-node-lease";
 
-/// Why a node may not do something; empty if no reason is given.
+/// The reason why a node's request is denied; empty if no reason is given.
 type DenialReason = Cow<'static, str>;
 
-/// Decides what nodes may do.
+/// Authorizes requests from nodes.
 #[derive(Debug)]
 pub(crate) struct NodeAuthorizer {
     relations: RwLock<Relations>,
-    /// What every node may do where no object is asked about.
+    /// The static rules for every node, used for requests that do not depend on a specific object.
     rules: Vec<PolicyRule>,
     filled: watch::Sender<usize>,
 }
 
-/// The node that a user is.
+/// Returns the node name if the user is a node.
 pub(crate) fn node_of(user: &User) -> Option<&str> {
     user.name.strip_prefix("system:node:").filter(|_| user.is_in("system:nodes"))
 }
 
 impl NodeAuthorizer {
-    /// One that knows no pod yet.
+    /// Creates an authorizer that does not know any pods yet.
     pub(crate) fn new() -> Arc<Self> {
         let role = roles::builtin().into_iter().find(|it| it["metadata"]["name"] == "system:node");
         Arc::new(NodeAuthorizer {
@@ -70,7 +70,7 @@ impl NodeAuthorizer {
         })
     }
 
-    /// Follows what leads to nodes in a registry, for ever.
+    /// Watches the registry forever and keeps the relations between objects and nodes up to date.
     pub(crate) async fn follow(self: Arc<Self>, registry: Arc<Registry>) {
         let rows = FOLLOWED.map(|(group, plural)| (plural, registry.resource(group, "v1", plural)));
         let nodes = &*self;
@@ -138,7 +138,8 @@ impl NodeAuthorizer {
         if allows { Ok(()) } else { Err(DenialReason::default()) }
     }
 
-    /// Whether something on the node needs the object.
+    /// Allows access if the object is related to the node, for example because a pod on the node
+    /// uses it.
     fn related(&self, node: &str, on: &ActedOn<'_>) -> Result<(), DenialReason> {
         if on.name.is_empty() {
             return Err("No Object name found".into());
@@ -244,7 +245,7 @@ impl NodeAuthorizer {
     }
 }
 
-/// Whether only objects of a node are selected.
+/// Returns whether the request's field selector restricts it to the objects of this node.
 fn selects(on: &ActedOn<'_>, node: &str) -> bool {
     on.fields.iter().any(|it| it.equal && it.field == "spec.nodeName" && it.value == node)
 }
@@ -293,9 +294,9 @@ fn own_node(node: &str, verb: &str, on: &ActedOn<'_>) -> Result<(), DenialReason
     }
 }
 
-/// The ways to nodes that an object is the reason for.
+/// Returns the edges that an object adds to the graph from objects to nodes.
 fn ways(resource: &'static str, object: &Object) -> Vec<(RelatedObject, RelationEnd)> {
-    // An object that is not JSON cannot be in a cache.
+    // Parsing cannot fail, because a cache holds only valid JSON.
     let value: Value = serde_json::from_slice(&object.json()).unwrap_or_default();
     let own = RelatedObject::new(resource, object.namespace().unwrap_or_default(), object.name());
     if resource == "persistentvolumes" {

@@ -1,6 +1,7 @@
-//! What the objects that a node works with name: secrets, config maps, claims, accounts.
+//! Finds the Secrets, ConfigMaps, claims and service accounts that pods and persistent volumes
+//! refer to.
 //!
-//! Compat: the references that kube-apiserver's node authorizer follows.
+//! Compat: these are the references that kube-apiserver's node authorizer follows.
 
 use std::collections::HashMap;
 
@@ -16,21 +17,21 @@ fn items<'a>(value: &'a Value, field: &str) -> impl Iterator<Item = &'a Value> {
     value[field].as_array().into_iter().flatten()
 }
 
-/// What a pod names in its own namespace; nothing for a mirror.
+/// Returns the objects that a pod refers to in its own namespace. Returns nothing for a mirror pod.
 pub(super) fn of_pod(pod: &Value) -> Vec<RelatedObject> {
     let mirrored = &pod["metadata"]["annotations"]["kubernetes.io/config.mirror"];
-    // A node makes these itself: they must not open anything to it.
+    // A node creates mirror pods itself, so they must not grant it access to anything.
     if mirrored.is_null() { all_of_pod(pod) } else { Vec::new() }
 }
 
-/// Whether a pod refers to any Secret.
+/// Returns whether a pod refers to any Secret.
 pub(crate) fn names_secret(pod: &Value) -> bool {
     all_of_pod(pod).iter().any(|object| object.resource() == "secrets")
 }
 
-/// Something of the API that a pod needs, as refusals call it.
+/// Returns the first kind of API object that a pod refers to, worded as in rejection messages.
 pub(super) fn first_named(pod: &Value) -> Option<&'static str> {
-    // Defaults are not applied yet, so the older name of the field counts too.
+    // Defaults are not applied yet, so the deprecated `serviceAccount` field counts too.
     if !text(&pod["spec"], "serviceAccount").is_empty() {
         return Some("serviceaccounts");
     }
@@ -121,7 +122,8 @@ fn of_volume<'a>(volume: &'a Value, named: &mut Vec<(&'static str, &'a str)>) {
     named.push(("persistentvolumeclaims", text(&volume["persistentVolumeClaim"], "claimName")));
 }
 
-/// The claim that a volume is bound to, and the secrets that a node needs to use the volume.
+/// Returns the claim that a persistent volume is bound to, and the Secrets that a node needs to use
+/// the volume.
 pub(super) fn of_persistent_volume(volume: &Value) -> Option<(RelatedObject, Vec<RelatedObject>)> {
     let spec = &volume["spec"];
     let claim = Some(&spec["claimRef"]).filter(|claim| claim.is_object())?;

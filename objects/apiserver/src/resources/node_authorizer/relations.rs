@@ -1,7 +1,7 @@
-//! Which nodes need which objects.
+//! The graph that records which nodes need which objects.
 //!
-//! Invariant: an object leads to a node as long as something that stands on the node names it, be
-//! it by way of a volume and its claim.
+//! Invariant: an object has a path to a node as long as an object bound to that node refers to it,
+//! directly or through a volume and its claim.
 //!
 //! Must not know: where the objects come from.
 
@@ -11,7 +11,7 @@ use std::collections::HashMap;
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub(super) struct RelatedObject {
     resource: &'static str,
-    /// Empty for objects of no namespace.
+    /// The object's namespace; empty for cluster-scoped objects.
     namespace: String,
     name: String,
 }
@@ -30,30 +30,31 @@ impl RelatedObject {
     }
 }
 
-/// Where something leads to: counted, since several objects can lead there.
+/// The outgoing edges of an object. Each edge is counted, because several objects can add the same
+/// edge.
 #[derive(Debug, Default)]
 struct Ways {
     nodes: HashMap<String, usize>,
     objects: HashMap<RelatedObject, usize>,
 }
 
-/// The end of a way.
+/// The target of an edge in the graph: a node or another object.
 #[derive(Debug, Clone)]
 pub(super) enum RelationEnd {
     Node(String),
     Object(RelatedObject),
 }
 
-/// All ways from objects to nodes.
+/// The graph of all edges that lead from objects to nodes.
 #[derive(Debug, Default)]
 pub(super) struct Relations {
     ways: HashMap<RelatedObject, Ways>,
-    /// The ways that an object is the reason for.
+    /// The edges that each object added to the graph.
     by_reason: HashMap<RelatedObject, Vec<(RelatedObject, RelationEnd)>>,
 }
 
 impl Relations {
-    /// Makes these ways the ones that an object is the reason for.
+    /// Replaces the edges that the object `reason` adds to the graph.
     pub(super) fn put(&mut self, reason: RelatedObject, ways: Vec<(RelatedObject, RelationEnd)>) {
         self.remove(&reason);
         for (from, to) in &ways {
@@ -70,7 +71,7 @@ impl Relations {
         }
     }
 
-    /// Forgets the ways that an object is the reason for.
+    /// Removes the edges that the object `reason` added to the graph.
     pub(super) fn remove(&mut self, reason: &RelatedObject) {
         for (from, to) in self.by_reason.remove(reason).unwrap_or_default() {
             let Some(ways) = self.ways.get_mut(&from) else { continue };
@@ -84,7 +85,7 @@ impl Relations {
         }
     }
 
-    /// Forgets all ways that objects of a resource are the reason for.
+    /// Removes all edges that were added by objects of this resource.
     pub(super) fn clear(&mut self, resource: &str) {
         let reasons = self.by_reason.keys().filter(|reason| reason.resource == resource);
         for reason in reasons.cloned().collect::<Vec<_>>() {
@@ -92,9 +93,10 @@ impl Relations {
         }
     }
 
-    /// Whether an object leads to a node.
+    /// Returns whether the graph has a path from an object to a node.
     pub(super) fn leads_to(&self, object: &RelatedObject, node: &str) -> bool {
-        // A volume leads to a claim, and a secret to a volume: nothing can lead back.
+        // The recursion ends because the graph has no cycles: edges lead only from a Secret to a
+        // volume, and from a volume to a claim.
         self.ways.get(object).is_some_and(|ways| {
             ways.nodes.contains_key(node) || ways.objects.keys().any(|it| self.leads_to(it, node))
         })

@@ -1,8 +1,8 @@
-//! The admission plugin NodeRestriction: a node changes itself and its own pods alone, gives itself
-//! no labels or taints that would draw pods to it, and gets tokens and certificates for its pods
-//! alone.
+//! The NodeRestriction admission plugin. A node may modify only itself and its own pods, may not
+//! give itself labels or taints that would attract pods, and may request tokens and certificates
+//! only for its own pods.
 //!
-//! Compat: kube-apiserver's plugin of that name, with its words.
+//! Compat: the rules and messages match kube-apiserver's plugin of the same name.
 
 mod for_pods;
 mod signing_requests;
@@ -20,7 +20,8 @@ use crate::registry::{Registry, object};
 use crate::status::{Status, quoted};
 
 const MIRROR: &str = "kubernetes.io/config.mirror";
-/// Labels of Kubernetes' own that a node may give itself, besides those of two domains.
+/// The labels in Kubernetes' domains that a node may set on itself, in addition to those under
+/// `OWN_DOMAINS`.
 const OWN_LABELS: [&str; 11] = [
     "kubernetes.io/hostname",
     "kubernetes.io/os",
@@ -40,7 +41,7 @@ const OWN_DOMAINS: [&str; 2] = ["kubelet.kubernetes.io", "node.kubernetes.io"];
 #[derive(Debug)]
 pub(crate) struct NodeRestriction;
 
-/// A refusal: its reason, or a whole answer.
+/// The rejection of a node's request: either a reason for a 403, or a complete `Status`.
 enum NodeRefusal {
     Because(String),
     With(Status),
@@ -90,7 +91,7 @@ impl Plugin for NodeRestriction {
     }
 }
 
-/// A node that asks for something.
+/// The node that sent the request under admission.
 struct RequestingNode<'a> {
     name: &'a str,
     registry: &'a Registry,
@@ -137,7 +138,7 @@ impl RequestingNode<'_> {
         Err(format!("node {} {why}", quoted(self.name)).into())
     }
 
-    /// The name that the object has or will have.
+    /// Returns the name of the request's object, from the path or else from the body.
     fn asked_name(&self) -> &str {
         let of_object = self.admission.new.map_or("", |new| object::text(new, "name"));
         Some(self.admission.target.name.as_str())
@@ -152,7 +153,7 @@ impl RequestingNode<'_> {
         Err(format!("can only access {what} with the same name as the requesting node").into())
     }
 
-    /// What the caches have of an object. *Errors*: 404.
+    /// Returns a core group object from the cache. *Errors*: 404.
     fn peek(
         &self,
         plural: &str,
@@ -162,7 +163,7 @@ impl RequestingNode<'_> {
         self.peek_in("", plural, namespace, name)
     }
 
-    /// The same for an object of another group.
+    /// Returns an object of the given API group from the cache. *Errors*: 404.
     fn peek_in(
         &self,
         group: &str,
@@ -177,7 +178,7 @@ impl RequestingNode<'_> {
         serde_json::from_slice(&there.json()).map_err(|it| NodeRefusal::With(Status::internal(it)))
     }
 
-    /// Whether the pod of the request's path is bound to the node. *Errors*: 404.
+    /// Returns whether the pod in the request's path is bound to the node. *Errors*: 404.
     fn owns_pod(&self) -> Result<bool, NodeRefusal> {
         let target = self.admission.target;
         let pod = self.peek("pods", Some(&target.namespace), &target.name)?;
@@ -193,7 +194,8 @@ impl RequestingNode<'_> {
             .into())
     }
 
-    /// A node makes and deletes the mirrors of pods that it has from files.
+    /// Checks a pod request: a node may only create mirror pods for its static pods, and delete
+    /// pods that are bound to it.
     fn pod(&self) -> Result<(), NodeRefusal> {
         let pod = match (self.admission.new, self.admission.old) {
             (Some(pod), None) => pod,
@@ -227,7 +229,7 @@ impl RequestingNode<'_> {
         }
     }
 
-    /// The one owner of a mirror is the node.
+    /// Checks that the node is the only owner of a mirror pod.
     fn owner(&self, pod: &Value) -> Result<(), NodeRefusal> {
         let owners = pod["metadata"]["ownerReferences"].as_array();
         let owner = match owners.map(Vec::as_slice).unwrap_or_default() {
@@ -356,7 +358,7 @@ impl RequestingNode<'_> {
     }
 }
 
-/// The labels that only one of two objects has, or has another value of.
+/// Returns the keys of the labels that were added, removed or changed between two objects.
 fn labels_changed(new: &Value, old: &Value) -> BTreeSet<String> {
     let none = Map::new();
     let labels = |object: &Value| object["metadata"]["labels"].as_object().cloned();
@@ -365,7 +367,7 @@ fn labels_changed(new: &Value, old: &Value) -> BTreeSet<String> {
     keys.cloned().collect()
 }
 
-/// Whether a node may give itself a label.
+/// Returns whether a node may set this label on itself.
 fn is_own_label(label: &str) -> bool {
     let Some((domain, _)) = label.split_once('/') else { return true };
     let is_in = |wanted: &str| {

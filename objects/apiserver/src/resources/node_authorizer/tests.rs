@@ -1,4 +1,4 @@
-//! What a node may do, by what its pods need.
+//! Tests that the Node authorizer grants a node access according to the needs of its pods.
 
 use std::sync::Arc;
 
@@ -73,7 +73,7 @@ fn a_node_reads_what_its_own_pods_need() {
         ("secrets", "a", "key", true),
         ("secrets", "b", "key", false),
         ("secrets", "a", "other", false),
-        // By way of a claim and the volume that it is bound to.
+        // This Secret is reachable through a claim and the volume bound to that claim.
         ("secrets", "b", "disk-key", true),
         ("persistentvolumeclaims", "a", "data", true),
         ("persistentvolumeclaims", "a", "web-e", true),
@@ -141,7 +141,7 @@ fn a_node_reports_on_itself_and_lists_its_own_pods() {
             ActedOn { name: "n2", ..lease },
             "can only access node lease with the same name as the requesting node",
         ),
-        // By the role of all nodes.
+        // Allowed by the static role that all nodes have.
         ("watch", services, ""),
     ];
     for (verb, on, refusal) in table {

@@ -1,4 +1,5 @@
-//! CustomResourceDefinitions in `v1beta1`, the version in which kube-apiserver stores all of them.
+//! Converts CustomResourceDefinitions from `v1beta1`, the version in which kube-apiserver stores
+//! all of them.
 
 use schema::Value;
 use serde_json::json;
@@ -6,8 +7,8 @@ use serde_json::json;
 use super::{rename, take};
 use crate::validation::edit::{each, fill, fill_zero, set, with};
 
-/// The fields that `v1beta1` has once, in `spec`, when all versions agree; and their names in a
-/// version.
+/// The fields that `v1beta1` holds once in `spec` when they are the same for all versions, each
+/// with its per-version name.
 const SHARED: [(&str, &str); 4] = [
     ("validation", "schema"),
     ("subresources", "subresources"),

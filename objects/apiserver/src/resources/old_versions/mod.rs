@@ -1,11 +1,12 @@
-//! Every other version in which a store may hold an object of a served kind, and its conversion.
+//! Lists the other API versions in which a store may hold an object of a served kind, with their
+//! conversions to the current version.
 //!
 //! *Source*: the versions that kube-apiserver 1.37 installs in its schemes (`pkg/apis/*/install`,
 //! apiextensions-apiserver, kube-aggregator), with their defaults and conversions.
 //!
-//! A conversion gets an object that is normalized in its own version. It adds the defaults in which
-//! that version differs from the current one, and moves fields. The reader then drops the old
-//! fields and adds the current defaults.
+//! A conversion receives an object that is normalized in its own version. It applies the defaults
+//! that differ from the current version's, and moves fields. The reader then drops the old fields
+//! and applies the current defaults.
 
 mod definitions;
 mod moved_fields;
@@ -29,7 +30,7 @@ const FLOW_BETA3: &str = "flowcontrol.apiserver.k8s.io/v1beta3";
 const RBAC_ALPHA: &str = "rbac.authorization.k8s.io/v1alpha1";
 const RBAC_BETA: &str = "rbac.authorization.k8s.io/v1beta1";
 
-/// The table, by group.
+/// All old API versions with their conversions, ordered by API group.
 pub(super) const ALL: &[OldVersion] = &[
     alike(ADMISSION_ALPHA, "MutatingAdmissionPolicy"),
     alike(ADMISSION_BETA, "MutatingAdmissionPolicy"),
@@ -114,7 +115,7 @@ const fn old(api_version: &'static str, kind: &'static str, convert: fn(&mut Val
     OldVersion { api_version, kind, convert, is_still_written: false }
 }
 
-/// Describes a version with the same fields and defaults as the current one.
+/// Describes an old version that has the same fields and defaults as the current version.
 const fn alike(api_version: &'static str, kind: &'static str) -> OldVersion {
     old(api_version, kind, |_| {})
 }
@@ -128,19 +129,21 @@ fn autoscaler(object: &mut Value) {
     convert_served(&horizontal_pod_autoscaler::KIND, object);
 }
 
-/// Both versions of `events.k8s.io` have the same fields.
+/// Converts an Event of `events.k8s.io` to the stored form. Both versions of that group have the
+/// same fields.
 fn event(object: &mut Value) {
     convert_served(&events::event::KIND, object);
 }
 
-/// Uses the conversion of a kind's one served version with another shape.
+/// Converts an object with the conversion of the kind's only served version that differs from the
+/// stored form.
 fn convert_served(kind: &Kind, object: &mut Value) {
     if let (Some(conversion), Some(members)) = (kind.conversions.first(), object.as_object_mut()) {
         (conversion.to_stored)(members);
     }
 }
 
-/// Removes a field and returns its value, unless that is null.
+/// Removes a field and returns its value, or `None` if the value is null.
 fn take(object: &mut Value, field: &str) -> Option<Value> {
     object.as_object_mut()?.remove(field).filter(|value| !value.is_null())
 }

@@ -1,4 +1,4 @@
-//! Old versions whose fields have other names or places today.
+//! Converts old API versions whose fields were later renamed or moved.
 
 use schema::Value;
 use serde_json::{Map, json};
@@ -75,7 +75,7 @@ pub(super) fn resource_slice(slice: &mut Value) {
     each(slice, "spec.devices", |device| lift(device, "basic"));
 }
 
-/// Replaces a field with its own members.
+/// Moves the members of a nested object up into its parent, and removes the nested object.
 fn lift(object: &mut Value, field: &str) {
     if let Some(Value::Object(members)) = take(object, field) {
         members.into_iter().for_each(|(name, value)| set(object, &name, value));

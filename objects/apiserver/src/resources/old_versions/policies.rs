@@ -1,5 +1,5 @@
-//! Old versions of the kinds that admit, authorize or limit. The same value, or a missing one, had
-//! another meaning there.
+//! Converts old API versions of the admission, authorization and limit kinds. In those versions the
+//! same value, or a missing value, had a different meaning.
 
 use schema::Value;
 use serde_json::json;
@@ -9,7 +9,7 @@ use crate::validation::edit::{each, fill, fill_zero, find, is_zero, remove, set,
 
 const RBAC: &str = "rbac.authorization.k8s.io";
 const KEEPS_ZERO_SHARES: &str = "flowcontrol.k8s.io/v1beta3-preserve-zero-concurrency-shares";
-/// No pod has this label.
+/// A label that no pod has, used to build a selector that matches nothing.
 const NO_POD_LABEL: &str = "pdb.kubernetes.io/deprecated-v1beta1-empty-selector-match";
 
 pub(super) fn webhooks(configuration: &mut Value) {
@@ -26,8 +26,9 @@ pub(super) fn policy_binding(binding: &mut Value) {
     with(binding, "spec.paramRef", |it| fill(it, "parameterNotFoundAction", "Deny"));
 }
 
-/// A request without a signer is older than Kubernetes 1.18. It gets the signer that nobody
-/// approves automatically, where kube-apiserver would guess one from its subject.
+/// Converts a `v1beta1` CertificateSigningRequest. A request without a signer predates Kubernetes
+/// 1.18. It gets the signer that is never approved automatically, whereas kube-apiserver would
+/// guess a signer from its subject.
 pub(super) fn signing_request(request: &mut Value) {
     with(request, "spec", |spec| {
         fill(spec, "usages", json!(["digital signature", "key encipherment"]));
@@ -43,7 +44,8 @@ pub(super) fn assured_shares(level: &mut Value) {
     drop_zero_shares(level);
 }
 
-/// In `v1beta3`, zero shares mean the default, unless an annotation says otherwise.
+/// Converts a `v1beta3` priority level, in which zero shares mean the default unless an annotation
+/// preserves the zero.
 pub(super) fn zero_shares(level: &mut Value) {
     let annotations = find(level, "metadata.annotations");
     if annotations.and_then(|it| take(it, KEEPS_ZERO_SHARES)).is_some() {
@@ -61,7 +63,8 @@ fn drop_zero_shares(level: &mut Value) {
     });
 }
 
-/// An empty selector matches no pod in `v1beta1`, and every pod in `v1`.
+/// Converts a PodDisruptionBudget's selector. An empty selector matches no pod in `v1beta1`, but
+/// every pod in `v1`.
 pub(super) fn disruption_budget(budget: &mut Value) {
     with(budget, "spec.selector", |selector| {
         if *selector == json!({}) {

@@ -1,4 +1,4 @@
-//! Reads every old version through the registry, as JSON and as protobuf.
+//! Tests that the registry can read every old API version, as JSON and as protobuf.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -18,7 +18,7 @@ fn registry() -> Arc<Registry> {
     Registry::new(KINDS, storage, RegistryOptions::default()).expect("a registry")
 }
 
-/// Reads an object in both encodings, which must give the same result.
+/// Reads an object as JSON and as protobuf, and asserts that both give the same result.
 fn read(registry: &Registry, object: &Value) -> Value {
     let text = |field: &str| object[field].as_str().expect("a string");
     let (schema, id) = Schema::of_stored(text("apiVersion"), text("kind")).expect("a known type");
@@ -36,10 +36,10 @@ fn read(registry: &Registry, object: &Value) -> Value {
     from_json
 }
 
-/// Returns a value in which every string is set to its own path.
+/// Builds a value of the given shape in which every string is set to its own field path.
 fn filled(schema: &Schema, shape: &Shape, path: &str, outer: &mut Vec<TypeId>) -> Option<Value> {
     Some(match shape {
-        // Protobuf has no place for the type of an embedded object.
+        // Protobuf cannot store the `kind` and `apiVersion` of an embedded object.
         Shape::String if path.ends_with("Templates.kind") => return None,
         Shape::String if path.ends_with("Templates.apiVersion") => return None,
         Shape::String => json!(path),
@@ -71,7 +71,8 @@ fn paths_in(value: &Value) -> BTreeSet<&str> {
     }
 }
 
-/// Whether kube-apiserver drops a field too, or replaces it with another one that is set.
+/// Returns whether kube-apiserver also drops this field, or replaces it with another field that is
+/// set.
 fn is_superseded(kind: &str, path: &str) -> bool {
     let endings = [".serviceAccount", "subjects.apiVersion"];
     let shared = ["schema", "subresources", "additionalPrinterColumns", "selectableFields"];
@@ -111,7 +112,8 @@ async fn no_old_version_loses_a_field() {
     }
 }
 
-/// Each case is a version and kind, the stored members, and JSON pointers with their values.
+/// The conversion test cases. Each has a version and kind, the stored fields, and JSON pointers
+/// with their expected values.
 const CASES: &str = include_str!("cases.yaml");
 
 #[tokio::test]

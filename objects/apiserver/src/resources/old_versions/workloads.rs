@@ -1,4 +1,5 @@
-//! Workloads in `extensions/v1beta1` and `apps/v1beta1`, whose defaults differ from `apps/v1`'s.
+//! Converts workloads from `extensions/v1beta1` and `apps/v1beta1`, whose defaults differ from
+//! those of `apps/v1`.
 
 use schema::Value;
 use serde_json::json;
@@ -6,11 +7,12 @@ use serde_json::json;
 use super::take;
 use crate::validation::edit::{fill, fill_zero, make, set, with};
 
-/// `apps/v1` keeps these two fields in annotations.
+/// The annotations in which `apps/v1` keeps the removed fields `rollbackTo` and
+/// `templateGeneration`.
 const ROLLBACK_TO: &str = "deprecated.deployment.rollback.to";
 const TEMPLATE_GENERATION: &str = "deprecated.daemonset.template.generation";
 
-/// Takes a missing selector and missing labels from the labels of the pod template.
+/// Defaults a missing selector and missing labels to the labels of the pod template.
 pub(super) fn default_from_template(object: &mut Value) {
     let Some(labels) = object.pointer("/spec/template/metadata/labels").cloned() else { return };
     with(object, "spec", |spec| fill(spec, "selector", json!({"matchLabels": labels})));

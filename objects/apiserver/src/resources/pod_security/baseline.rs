@@ -1,4 +1,4 @@
-//! The rules of the level `baseline`: nothing that reaches into the node.
+//! The checks of the `baseline` Pod Security level, which forbids access to the host.
 
 use std::collections::BTreeSet;
 
@@ -7,7 +7,7 @@ use schema::Value;
 use super::checks::{ContainerNames, Pod, Violation, items, listed, plural, text};
 use crate::status::quoted;
 
-/// Capabilities that containers have anyway.
+/// The capabilities that containers have by default.
 const CAPABILITIES: [&str; 13] = [
     "AUDIT_WRITE",
     "CHOWN",
@@ -24,8 +24,8 @@ const CAPABILITIES: [&str; 13] = [
     "SYS_CHROOT",
 ];
 
-/// Kernel parameters that concern the pod alone, with the minor version since which they may be
-/// set.
+/// The safe sysctls, which affect only the pod, each with the minor version from which it is
+/// allowed.
 const SYSCTLS: [(&str, u64); 14] = [
     ("kernel.shm_rmid_forced", 0),
     ("net.ipv4.ip_local_port_range", 0),
@@ -43,7 +43,7 @@ const SYSCTLS: [(&str, u64); 14] = [
     ("net.ipv4.tcp_notsent_lowat", 37),
 ];
 
-/// The same for the types of SELinux.
+/// The allowed SELinux types, each with the minor version from which it is allowed.
 const SELINUX_TYPES: [(&str, u64); 5] = [
     ("", 0),
     ("container_t", 0),
@@ -56,7 +56,8 @@ fn may_be_set(known: &[(&str, u64)], name: &str, minor: u64) -> bool {
     known.iter().any(|(known, since)| *known == name && *since <= minor)
 }
 
-/// Whether a profile is neither the runtime's own nor one of the node; what it is instead.
+/// Returns whether a profile's type is neither `RuntimeDefault` nor `Localhost`, and if so adds the
+/// type to `types`.
 pub(super) fn is_other_profile<'a>(profile: &'a Value, types: &mut BTreeSet<&'a str>) -> bool {
     let name = text(&profile["type"]);
     let is_other = !profile.is_null() && !matches!(name, "RuntimeDefault" | "Localhost");
@@ -102,7 +103,7 @@ pub(super) fn capabilities(pod: Pod<'_>, _: u64) -> Option<Violation> {
     })
 }
 
-/// Whether a container adds capabilities besides these; which.
+/// Returns whether a container adds capabilities outside `allowed`, and collects them in `others`.
 pub(super) fn adds_other<'a>(
     container: &'a Value,
     allowed: &[&str],
@@ -245,7 +246,8 @@ pub(super) fn seccomp(pod: Pod<'_>, minor: u64) -> Option<Violation> {
     })
 }
 
-/// Before there were fields for them, profiles stood in annotations.
+/// Checks the seccomp annotations, which held the profiles before the `seccompProfile` fields
+/// existed.
 fn seccomp_annotations(pod: Pod<'_>) -> Option<Violation> {
     const POD: &str = "seccomp.security.alpha.kubernetes.io/pod";
     let of_container = |container: &Value| {

@@ -1,6 +1,8 @@
-//! The rules of the standards: which counts at which level and since which release.
+//! The checks of the Pod Security Standards, and the levels and Kubernetes versions at which each
+//! applies.
 //!
-//! *Source*: Kubernetes 1.37, `pod-security-admission/policy`, with its words and its order.
+//! *Source*: Kubernetes 1.37, `pod-security-admission/policy`, including its messages and their
+//! order.
 
 use std::collections::BTreeSet;
 use std::ops::Range;
@@ -10,27 +12,27 @@ use schema::Value;
 use super::policy::{PolicyVersion, SecurityLevel, Standard};
 use super::{baseline, restricted};
 
-/// A pod, or the one that a template makes.
+/// The annotations and spec of a pod or pod template.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Pod<'a> {
     pub(super) annotations: &'a Value,
     pub(super) spec: &'a Value,
 }
 
-/// What a pod does that it must not.
+/// A pod's violation of one Pod Security check.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) struct Violation {
-    /// In a word or two.
+    /// A short summary of the violation, in a few words.
     pub(super) reason: &'static str,
-    /// Where, and what would do.
+    /// A description of where the violation is and how to fix it.
     pub(super) detail: String,
 }
 
-/// A rule. It gets the minor version whose rules count.
+/// A Pod Security check. Its function receives the minor version of the policy.
 struct SecurityCheck {
-    /// In which minor versions it counts at the level `baseline`.
+    /// The minor versions in which the check applies at the `baseline` level.
     baseline: Range<u64>,
-    /// The same for `restricted`.
+    /// The minor versions in which the check applies at the `restricted` level.
     restricted: Range<u64>,
     find: fn(Pod<'_>, u64) -> Option<Violation>,
 }
@@ -46,7 +48,8 @@ const fn both(find: fn(Pod<'_>, u64) -> Option<Violation>) -> SecurityCheck {
     SecurityCheck { baseline: ALWAYS, restricted: ALWAYS, find }
 }
 
-/// A rule that is replaced by a stricter one at the level `restricted` from a version on.
+/// Builds a baseline check that a stricter check replaces at the `restricted` level, from the minor
+/// version `until` on.
 const fn weak(until: u64, find: fn(Pod<'_>, u64) -> Option<Violation>) -> SecurityCheck {
     SecurityCheck { baseline: ALWAYS, restricted: 0..until, find }
 }
@@ -55,10 +58,10 @@ const fn strict(from: u64, find: fn(Pod<'_>, u64) -> Option<Violation>) -> Secur
     SecurityCheck { baseline: NEVER, restricted: since(from), find }
 }
 
-/// The last version that changed a rule: later ones are judged by it.
+/// The last minor version that changed a check. Later versions use its checks.
 const NEWEST: u64 = 37;
 
-/// The rules, in the order in which violations are reported.
+/// All checks, in the order in which violations are reported.
 const CHECKS: [SecurityCheck; 19] = [
     both(baseline::app_armor),
     weak(22, baseline::capabilities),
@@ -82,7 +85,7 @@ const CHECKS: [SecurityCheck; 19] = [
 ];
 
 impl Standard {
-    /// What a pod does that this forbids.
+    /// Returns the pod's violations of this standard.
     pub(super) fn violations(self, pod: Pod<'_>) -> Vec<Violation> {
         let minor = match self.version {
             PolicyVersion::Latest => NEWEST,
@@ -96,7 +99,7 @@ impl Standard {
         CHECKS.iter().filter(counts).filter_map(|check| (check.find)(pod, minor)).collect()
     }
 
-    /// The same as a sentence; `None` if there is nothing.
+    /// Returns the pod's violations of this standard as one message, or `None` if there are none.
     pub(super) fn fault(self, pod: Pod<'_>) -> Option<String> {
         let found = self.violations(pod);
         let texts = found.iter().map(|Violation { reason, detail }| format!("{reason} ({detail})"));
@@ -105,25 +108,25 @@ impl Standard {
 }
 
 impl<'a> Pod<'a> {
-    /// The pod with this metadata and spec.
+    /// Borrows the annotations and spec of a pod or pod template.
     pub(super) fn of(object: &'a Value) -> Self {
         Pod { annotations: &object["metadata"]["annotations"], spec: &object["spec"] }
     }
 
-    /// Its security context.
+    /// Returns the pod-level security context.
     pub(super) fn context(self) -> &'a Value {
         &self.spec["securityContext"]
     }
 
-    /// All containers, in the order in which they are named.
+    /// Returns the init, regular and ephemeral containers, in that order.
     pub(super) fn containers(self) -> impl Iterator<Item = &'a Value> {
         ["initContainers", "containers", "ephemeralContainers"]
             .into_iter()
             .flat_map(move |list| items(&self.spec[list]))
     }
 
-    /// Names the containers that `is_so` picks, as `container "a"`. *Shape*: `None` when it picks
-    /// no container.
+    /// Returns the names of the containers that match `is_so`, formatted as `container "a"`.
+    /// *Shape*: `None` if no container matches.
     pub(super) fn containers_that(
         self,
         mut is_so: impl FnMut(&'a Value) -> bool,
@@ -132,30 +135,33 @@ impl<'a> Pod<'a> {
         ContainerNames::of(found.map(|container| text(&container["name"])).collect())
     }
 
-    /// Names the pod and the containers whose security context `is_so` picks.
+    /// Lists the pod and the containers whose security context matches `is_so`, formatted for a
+    /// message.
     pub(super) fn setters(self, mut is_so: impl FnMut(&'a Value) -> bool) -> Vec<String> {
         let pod = is_so(self.context()).then(|| "pod".to_owned());
         let containers = self.containers_that(|container| is_so(&container["securityContext"]));
         pod.into_iter().chain(containers.map(|found| found.text)).collect()
     }
 
-    /// Whether it has its own user namespace, so that its root has no privileges on the node.
+    /// Returns whether the pod has its own user namespace, so that its root user has no privileges
+    /// on the node.
     pub(super) fn has_own_users(self) -> bool {
         self.spec["hostUsers"] == false
     }
 
-    /// Whether it runs on Windows, which has none of what the strict rules ask for.
+    /// Returns whether the pod runs on Windows, which lacks the Linux features that the restricted
+    /// checks require.
     pub(super) fn is_windows(self) -> bool {
         self.spec["os"]["name"] == "windows"
     }
 }
 
-/// Some containers, as a sentence names them.
+/// A list of container names, formatted for a violation message.
 #[derive(Debug)]
 pub(super) struct ContainerNames {
-    /// `containers "a", "b"`.
+    /// The formatted list, such as `containers "a", "b"`.
     pub(super) text: String,
-    /// `use` or `uses`.
+    /// The verb that agrees with the list: `use` or `uses`.
     pub(super) use_word: &'static str,
 }
 
@@ -167,7 +173,7 @@ impl ContainerNames {
             .then(|| ContainerNames { text: format!("{word} {}", listed(&names)), use_word })
     }
 
-    /// The same, each once and sorted.
+    /// Formats a sorted set of container names. Returns `None` if the set is empty.
     pub(super) fn sorted(names: BTreeSet<&str>) -> Option<Self> {
         Self::of(names.into_iter().collect())
     }
@@ -185,7 +191,7 @@ pub(super) fn plural(count: usize, one: &'static str, several: &'static str) -> 
     if count == 1 { one } else { several }
 }
 
-/// `"a", "b"`.
+/// Quotes and joins strings, as in `"a", "b"`.
 pub(super) fn listed<'t>(texts: impl IntoIterator<Item = &'t (impl AsRef<str> + 't)>) -> String {
     let quoted = texts.into_iter().map(|text| format!("\"{}\"", text.as_ref()));
     quoted.collect::<Vec<_>>().join(", ")

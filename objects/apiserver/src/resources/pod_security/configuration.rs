@@ -11,25 +11,25 @@ use values::formats;
 use super::policy::{Policy, PolicyVersion, SecurityLevel, Standard};
 use crate::status::{FieldErrors, FieldPath, aggregated};
 
-/// The group of the configuration.
+/// The API group of the PodSecurity configuration.
 pub(in crate::resources) const GROUP: &str = "pod-security.admission.config.k8s.io";
-/// Its kind.
+/// The kind of the PodSecurity configuration.
 pub(in crate::resources) const KIND: &str = "PodSecurityConfiguration";
-/// Its members, and theirs.
+/// The allowed fields of the configuration, at the top level and in each nested object.
 pub(in crate::resources) const MEMBERS: [(&str, &[&str]); 3] = [
     ("", &["apiVersion", "kind", "defaults", "exemptions"]),
     ("defaults", &["enforce", "enforce-version", "audit", "audit-version", "warn", "warn-version"]),
     ("exemptions", &["usernames", "namespaces", "runtimeClasses"]),
 ];
 
-/// The configuration.
+/// The configuration of the PodSecurity plugin: the default policy and the exemptions.
 #[derive(Debug, Clone, Default)]
 pub(in crate::resources) struct PodSecurityConfiguration {
     pub(super) defaults: Policy,
     pub(super) exemptions: Exemptions,
 }
 
-/// Exemptions from all checks.
+/// The users, namespaces and runtime classes that are exempt from all Pod Security checks.
 #[derive(Debug, Clone, Default, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
 pub(super) struct Exemptions {

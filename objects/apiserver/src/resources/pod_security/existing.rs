@@ -1,5 +1,5 @@
-//! Checks existing pods when a namespace's policy gets stricter. They stay, and the client is
-//! warned about those that would now be refused.
+//! Checks the existing pods when a namespace's policy becomes stricter. The pods keep running, and
+//! the client is warned about those that the new policy would reject.
 //!
 //! Invariant: both the number of pods checked and the time spent are limited.
 
@@ -16,13 +16,13 @@ use crate::cache::{ListQuery, Object};
 use crate::registry::Registry;
 use crate::status::quoted;
 
-/// How many pods are looked at.
+/// The maximum number of pods to check.
 const PODS_MAX: usize = 3000;
 const TIME_MAX: SignedDuration = SignedDuration::from_secs(1);
-/// After so many pods others have their turn.
+/// The number of pods to check before yielding to other tasks.
 const PODS_AT_ONCE: usize = 64;
 
-/// Warnings of the pods that violate what is enforced from now on.
+/// Returns warnings about the existing pods that violate the newly enforced standard.
 pub(super) async fn warnings(
     registry: &Registry,
     namespace: &str,
@@ -38,7 +38,7 @@ pub(super) async fn warnings(
     let mut look =
         PodSurvey { enforce, end: clock.now() + TIME_MAX, seen: 0, faults: BTreeMap::new() };
     let (mut controllers, mut siblings) = (HashSet::new(), Vec::new());
-    // One pod of each controller first: they are alike.
+    // Check one pod of each controller first, because the pods of a controller are alike.
     for pod in &listed.items {
         let Some(value) = look.read(pod, clock.now()).await else { break };
         if exempt.runtime_classes.iter().any(|class| value["spec"]["runtimeClassName"] == **class) {
@@ -61,17 +61,18 @@ fn controller(pod: &Value) -> Option<&str> {
     owners.find(|owner| owner["controller"] == true).map(|owner| text(&owner["uid"]))
 }
 
-/// A look at the pods of a namespace.
+/// The state of a scan over the pods of a namespace.
 struct PodSurvey {
     enforce: Standard,
     end: Timestamp,
     seen: usize,
-    /// Pods by what is wrong with them: the first by name, and how many there are.
+    /// The violating pods, grouped by their violations: the alphabetically first pod name and the
+    /// number of pods.
     faults: BTreeMap<String, (String, usize)>,
 }
 
 impl PodSurvey {
-    /// The pod, if there is time for another one.
+    /// Parses a pod, or returns `None` once the pod limit or the time limit is reached.
     async fn read(&self, pod: &Arc<Object>, now: Timestamp) -> Option<Value> {
         if self.seen >= PODS_MAX || now > self.end {
             return None;
@@ -79,7 +80,7 @@ impl PodSurvey {
         if self.seen % PODS_AT_ONCE == PODS_AT_ONCE - 1 {
             tokio::task::yield_now().await;
         }
-        // An object that is not JSON cannot be in a cache.
+        // Parsing cannot fail, because a cache holds only valid JSON.
         Some(serde_json::from_slice(&pod.json()).unwrap_or_default())
     }
 

@@ -1,4 +1,4 @@
-//! The admission plugin PodSecurity: refuses pods that violate the standard in their namespace's
+//! The PodSecurity admission plugin: rejects pods that violate the standard in their namespace's
 //! labels, and warns about templates of such pods.
 //!
 //! Invariant: an unrestricted namespace costs one check of its labels. Defaults and exemptions come
@@ -23,21 +23,21 @@ use crate::registry::plugin::{Admission, Plugin};
 use crate::registry::{Registry, RequestContext, ServedResource, object};
 use crate::status::{Status, quoted};
 
-/// The name by which this plugin is switched off.
+/// The name used to disable this admission plugin.
 pub(super) const NAME: &str = "PodSecurity";
 
-/// Judges pods and templates by the labels of their namespace, and those labels.
+/// Checks pods and pod templates against the labels of their namespace, and validates those labels.
 #[derive(Debug)]
 pub(super) struct PodSecurity(pub(super) PodSecurityConfiguration);
 
-/// What is looked at in an object.
+/// The part of an object that PodSecurity checks.
 #[derive(Debug, Clone, Copy)]
 enum PodSubject {
     /// The labels of a namespace.
     Labels,
-    /// The pod that it is.
+    /// The object itself, which is a pod.
     Pod,
-    /// The template at this place.
+    /// The pod template at this JSON pointer.
     Template(&'static str),
 }
 
@@ -54,7 +54,7 @@ const SUBJECTS: [(&str, &str, PodSubject); 10] = [
     ("batch", "jobs", PodSubject::Template("/spec/template")),
 ];
 
-/// Subresources of pods that change nothing in what they may do.
+/// The pod subresources that cannot change a pod's privileges.
 const HARMLESS: [&str; 8] =
     ["attach", "binding", "eviction", "exec", "log", "portforward", "proxy", "status"];
 
@@ -110,7 +110,8 @@ impl Plugin for PodSecurity {
 }
 
 impl PodSecurityConfiguration {
-    /// Whether nothing is asked of an object with a pod or a template; noted in the audit log.
+    /// Returns whether an object with a pod or pod template is exempt, and records an exemption in
+    /// the audit log.
     fn exempts(&self, context: &RequestContext, object: &Value, pod: &Value) -> bool {
         let class = pod["spec"]["runtimeClassName"].as_str().unwrap_or_default();
         let exempt = &self.exemptions;
@@ -126,8 +127,8 @@ impl PodSecurityConfiguration {
         true
     }
 
-    /// Refuses labels that say nothing known, unless they were there before; warns of pods that
-    /// would be refused from now on.
+    /// Rejects invalid Pod Security labels on a namespace, unless they were already there. Warns
+    /// about existing pods that the new policy would reject.
     async fn check_labels(
         &self,
         registry: &Registry,
@@ -160,7 +161,7 @@ impl PodSecurityConfiguration {
         Ok(existing::warnings(registry, name, now, &self.exemptions).await)
     }
 
-    /// What is said of labels of a namespace of which nothing is asked.
+    /// Returns the warning that the policy labels of an exempt namespace are ignored.
     fn warn_of_exempt(&self, namespace: &Value, policy: &Policy) -> Vec<String> {
         if policy.is_privileged() || *policy == self.defaults {
             return Vec::new();
@@ -183,7 +184,7 @@ impl PodSecurityConfiguration {
         )]
     }
 
-    /// What a namespace asks of its pods. *Errors*: there is no such namespace.
+    /// Returns the Pod Security policy of a namespace. *Errors*: the namespace does not exist.
     async fn asked(&self, registry: &Registry, namespace: &str) -> Result<NamespacePolicy, Status> {
         let missing =
             || Status::internal(format!("failed to lookup namespace {}", quoted(namespace)));
@@ -203,7 +204,8 @@ impl PodSecurityConfiguration {
     }
 }
 
-/// Whether an update changes what a pod runs: nothing else that can be changed matters here.
+/// Returns whether an update changes a pod's container images or adds containers. No other mutable
+/// field affects Pod Security.
 fn runs_something_else(new: &Value, old: &Value) -> bool {
     let (new, old) = (&new["spec"], &old["spec"]);
     let differs = |list: &&str| {
@@ -218,14 +220,15 @@ fn runs_something_else(new: &Value, old: &Value) -> bool {
         || items(&new["ephemeralContainers"]).any(is_new)
 }
 
-/// What a namespace asks of its pods.
+/// The Pod Security policy of a namespace, with its invalid labels.
 struct NamespacePolicy {
     policy: Policy,
     bad: Vec<BadLabel>,
 }
 
 impl NamespacePolicy {
-    /// Refuses a pod that violates what is enforced; else warns.
+    /// Rejects a pod that violates the enforced standard, and otherwise returns the warnings for
+    /// it.
     fn check_pod(
         &self,
         context: &RequestContext,
@@ -241,7 +244,8 @@ impl NamespacePolicy {
         Err(Status::forbidden(row.group(), row.plural(), object::text(pod, "name"), &why))
     }
 
-    /// Notes violations in the audit log, and gives what is to be warned of.
+    /// Records violations of the audit standard in the audit log, and returns warnings for
+    /// violations of the warn standard.
     fn look_at(&self, context: &RequestContext, pod: Pod<'_>) -> Vec<String> {
         let Policy { audit, warn, .. } = self.policy;
         if self.bad.is_empty() && self.policy.is_privileged() {
@@ -264,7 +268,7 @@ impl NamespacePolicy {
     }
 }
 
-/// Adds something to the request's events in the audit log.
+/// Adds an annotation to the request's audit events.
 fn note(context: &RequestContext, name: &str, text: impl FnOnce() -> String) {
     if let Some(annotations) = &context.annotations {
         annotations.add(format!("pod-security.kubernetes.io/{name}"), text());

@@ -1,4 +1,5 @@
-//! The standards in a namespace's labels: enforce, audit and warn.
+//! Parses the Pod Security labels of a namespace, which set a standard for each mode: enforce,
+//! audit and warn.
 //!
 //! *Source*: Kubernetes 1.37, `pod-security-admission/api`.
 
@@ -6,21 +7,21 @@ use std::fmt;
 
 use crate::status::{FieldErrors, FieldPath};
 
-/// How strict a standard is.
+/// The level of a Pod Security Standard, from least to most restrictive.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum SecurityLevel {
-    /// Everything goes.
+    /// The level without any restrictions.
     #[default]
     Privileged,
-    /// Nothing that reaches into the node.
+    /// The level that forbids access to the host.
     Baseline,
-    /// As little as a program needs.
+    /// The level that allows only the minimum privileges that a program needs.
     Restricted,
 }
 
 impl SecurityLevel {
     const ALL: [Self; 3] = [Self::Privileged, Self::Baseline, Self::Restricted];
-    /// The reason that a client gets for an invalid level.
+    /// The error message for an invalid level.
     pub(super) const WORDS: &'static str = "must be one of privileged, baseline, restricted";
 
     pub(super) fn parse(text: &str) -> Option<Self> {
@@ -36,18 +37,18 @@ impl SecurityLevel {
     }
 }
 
-/// The release whose rules count.
+/// The Kubernetes version whose Pod Security checks apply.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub(super) enum PolicyVersion {
-    /// The newest that is known.
+    /// The newest known version.
     #[default]
     Latest,
-    /// 1.N.
+    /// Kubernetes 1.N, given by its minor version.
     Minor(u64),
 }
 
 impl PolicyVersion {
-    /// The reason that a client gets for an invalid version.
+    /// The error message for an invalid version.
     pub(super) const WORDS: &'static str = "must be \"latest\" or \"v1.x\"";
 
     pub(super) fn parse(text: &str) -> Option<Self> {
@@ -57,13 +58,13 @@ impl PolicyVersion {
         let minor = text.strip_prefix("v1.")?;
         let is_number = minor.bytes().all(|byte| byte.is_ascii_digit());
         let is_short = minor == "0" || !minor.starts_with('0');
-        // Compat: numbers of 64 bits with a sign.
+        // Compat: the minor version must fit in a signed 64-bit integer.
         let number = minor.parse::<i64>().ok().filter(|_| is_number && is_short)?;
         u64::try_from(number).ok().map(Self::Minor)
     }
 }
 
-/// A level as it was in a release.
+/// A Pod Security level as defined in a specific Kubernetes version.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub(super) struct Standard {
     pub(super) level: SecurityLevel,
@@ -71,7 +72,7 @@ pub(super) struct Standard {
 }
 
 impl Standard {
-    /// A copy with the given parts replaced.
+    /// Returns a copy with the level and version replaced, where given.
     fn with(self, level: Option<SecurityLevel>, version: Option<PolicyVersion>) -> Self {
         Self { level: level.unwrap_or(self.level), version: version.unwrap_or(self.version) }
     }
@@ -86,18 +87,18 @@ impl fmt::Display for Standard {
     }
 }
 
-/// What a namespace asks of its pods.
+/// The Pod Security standards that a namespace applies to its pods.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub(super) struct Policy {
-    /// Pods that violate it are refused.
+    /// The standard that pods must meet to be admitted.
     pub(super) enforce: Standard,
-    /// Violations are noted in the audit log.
+    /// The standard whose violations are recorded in the audit log.
     pub(super) audit: Standard,
-    /// Clients are warned of violations.
+    /// The standard whose violations are returned to the client as warnings.
     pub(super) warn: Standard,
 }
 
-/// A label that says nothing known.
+/// A Pod Security label with an invalid value.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct BadLabel {
     name: &'static str,
@@ -106,7 +107,7 @@ pub(super) struct BadLabel {
 }
 
 impl BadLabel {
-    /// As errors of the namespace's fields.
+    /// Converts invalid labels to field errors on the namespace.
     pub(super) fn errors(labels: &[Self]) -> FieldErrors {
         let mut errors = FieldErrors::new();
         let path = FieldPath::new("metadata").child("labels");
@@ -118,7 +119,7 @@ impl BadLabel {
 }
 
 impl Policy {
-    /// Reads the labels of a namespace; `defaults` count where they say nothing.
+    /// Reads the policy from a namespace's labels, using `defaults` for missing labels.
     ///
     /// *Shape*: an invalid label is reported; it counts as the strictest level for enforcement and
     /// as no restriction otherwise. Without a warning level, the enforced level is also used for
@@ -146,13 +147,13 @@ impl Policy {
         (Policy { enforce, audit, warn }, labels.bad)
     }
 
-    /// Whether nothing is asked.
+    /// Returns whether the policy imposes no restrictions in any mode.
     pub(super) fn is_privileged(&self) -> bool {
         [self.enforce, self.audit, self.warn].iter().all(|it| it.level == SecurityLevel::Privileged)
     }
 }
 
-/// Labels under way, with those that could not be read.
+/// A reader of namespace labels that collects the invalid ones.
 struct Labels<F> {
     get: F,
     bad: Vec<BadLabel>,
@@ -184,7 +185,7 @@ mod tests {
 
     type LabelPairs = &'static [(&'static str, &'static str)];
 
-    /// `enforce audit warn`, and how many labels are bad.
+    /// Returns the policy formatted as `enforce audit warn`, and the number of invalid labels.
     fn read(labels: LabelPairs) -> (String, usize) {
         let get = |name: &str| {
             let mut all = labels.iter();
@@ -216,7 +217,8 @@ mod tests {
                 0,
             ),
             (&[("audit", "baseline")], format!("{none} baseline:latest {none}"), 0),
-            // What cannot be read is strict where pods are refused, and nowhere else.
+            // An invalid level counts as `restricted` for enforcement, and as `privileged` in the
+            // other modes.
             (&[("enforce", "Baseline")], format!("restricted:latest {none} {none}"), 1),
             (&[("audit", "x"), ("warn", "y")], format!("{none} {none} {none}"), 2),
             (

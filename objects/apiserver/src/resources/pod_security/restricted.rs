@@ -1,4 +1,4 @@
-//! The additional checks of the level `restricted`.
+//! The additional checks of the `restricted` Pod Security level.
 
 use std::collections::BTreeSet;
 
@@ -7,7 +7,7 @@ use schema::Value;
 use super::baseline::{self, adds_other, must_not_add};
 use super::checks::{Pod, Violation, items, listed, plural, text};
 
-/// Where volumes may come from.
+/// The allowed volume types.
 const VOLUMES: [&str; 9] = [
     "configMap",
     "csi",
@@ -20,7 +20,7 @@ const VOLUMES: [&str; 9] = [
     "secret",
 ];
 
-/// Where they may not, in the order in which they are looked for.
+/// The forbidden volume types, in the order in which they are checked.
 const OTHER_VOLUMES: [&str; 21] = [
     "hostPath",
     "gcePersistentDisk",
@@ -75,7 +75,7 @@ pub(super) fn capabilities(pod: Pod<'_>, minor: u64) -> Option<Violation> {
         .then(|| Violation { reason: "unrestricted capabilities", detail: faults.join("; ") })
 }
 
-/// As at the level `baseline` before there were users of a pod's own.
+/// Applies the baseline `procMount` check without its exception for pods in a user namespace.
 pub(super) fn proc_mount(pod: Pod<'_>, _: u64) -> Option<Violation> {
     baseline::proc_mount(pod, 0)
 }

@@ -1,4 +1,4 @@
-//! PodDisruptionBudget: how many pods may be evicted at a time.
+//! PodDisruptionBudget: limits how many pods may be evicted at a time.
 
 use serde_json::json;
 
@@ -13,7 +13,7 @@ use crate::validation::conditions::conditions;
 use crate::validation::metadata::NameRule;
 use crate::validation::{checks, edit};
 
-/// What the server knows of PodDisruptionBudget.
+/// The validation, storage rules and table columns of PodDisruptionBudget.
 pub(crate) const KIND: Kind = Kind {
     hooks: Hooks {
         name: NameRule::PathSegment,
@@ -55,7 +55,7 @@ fn budget(spec: &At, errors: &mut FieldErrors) {
     checks::optional_one_of(&policy, errors, &["AlwaysAllow", "IfHealthyBudget"]);
 }
 
-/// Compat: the spec is shown by its names in Go, with what is unset as null.
+/// Formats the spec for an error. Compat: it uses the Go field names, with null for unset fields.
 fn budget_shown(spec: &At) -> BadValue {
     BadValue::Raw(format!(
         "{{\"MinAvailable\":{},\"Selector\":{},\"MaxUnavailable\":{},\

@@ -1,4 +1,4 @@
-//! The authorizer of the mode RBAC: follows the caches of roles and bindings.
+//! The RBAC authorizer, which watches the caches of roles and bindings.
 //!
 //! Invariant: the previous rules stay in force while a cache reloads.
 
@@ -17,21 +17,21 @@ use crate::access::user::User;
 use crate::cache::{Cache, FollowEvent, Object};
 use crate::registry::Registry;
 
-/// Decides by roles.
+/// Authorizes requests using RBAC roles and bindings.
 #[derive(Debug)]
 pub(crate) struct Rbac {
     grants: RwLock<Grants>,
-    /// The sorts of objects that were read once.
+    /// The RBAC kinds whose initial list has been loaded.
     filled: watch::Sender<Vec<RbacPart>>,
 }
 
 impl Rbac {
-    /// One that knows no role yet.
+    /// Creates an authorizer that does not know any roles yet.
     pub(crate) fn new() -> Arc<Self> {
         Arc::new(Rbac { grants: RwLock::default(), filled: watch::Sender::default() })
     }
 
-    /// Follows the roles and bindings of a registry, for ever.
+    /// Watches the registry's roles and bindings forever and keeps the grants up to date.
     pub(crate) async fn follow(self: Arc<Self>, registry: Arc<Registry>) {
         let rows =
             RbacPart::ALL.map(|part| (part, registry.resource(GROUP, VERSION, part.plural())));
@@ -63,9 +63,10 @@ impl Rbac {
     }
 }
 
-/// An object that is not JSON cannot be in a cache.
+/// Adds or replaces a cached role or binding in `grants`. Parsing cannot fail, because a cache
+/// holds only valid JSON.
 pub(super) fn put(grants: &mut Grants, part: RbacPart, object: &Object) {
-    // The unreadable value may have revoked what its last state granted.
+    // Drop the object's grants, because the unreadable update may have revoked them.
     if object.read_error().is_some() {
         return grants.remove(part, object.place());
     }

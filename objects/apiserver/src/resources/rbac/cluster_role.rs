@@ -1,4 +1,4 @@
-//! ClusterRole: what its subjects may do everywhere, or where it is bound.
+//! ClusterRole: a set of permissions that can be granted cluster-wide or in one namespace.
 
 use schema::Value;
 use values::selector::LabelSelector;
@@ -12,7 +12,7 @@ use crate::validation::at::At;
 use crate::validation::checks;
 use crate::validation::metadata::NameRule;
 
-/// What the server knows of ClusterRole.
+/// The validation, escalation checks and storage rules of ClusterRole.
 pub(crate) const KIND: Kind = Kind {
     hooks: Hooks {
         name: NameRule::PathSegment,

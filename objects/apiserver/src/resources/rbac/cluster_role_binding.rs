@@ -6,7 +6,7 @@ use crate::registry::kind::{GENERIC, Hooks, Kind};
 use crate::registry::rules::ResourceRule;
 use crate::validation::metadata::NameRule;
 
-/// What the server knows of ClusterRoleBinding.
+/// The defaults, validation, storage rules and table columns of ClusterRoleBinding.
 pub(crate) const KIND: Kind = Kind {
     hooks: Hooks {
         name: NameRule::PathSegment,

@@ -1,11 +1,12 @@
-//! Prevents escalation: users cannot grant permissions that they lack, by a role or a binding.
+//! Prevents privilege escalation: users cannot use a role or binding to grant permissions that they
+//! lack.
 //!
-//! A role's maker has its rules already, or the right to `escalate` it; a binding's maker has the
-//! rules of the role, or the right to `bind` it. A change that only lets an object go needs
-//! neither.
+//! The author of a role must already have its permissions, or the `escalate` verb on it. The author
+//! of a binding must have the role's permissions, or the `bind` verb on the role. An update that
+//! changes only finalizers or owner references needs neither.
 //!
-//! Invariant: what the makers have is read from the store's newest state, since roles are often
-//! made one after the other.
+//! Invariant: the author's permissions are read from the latest state of the store, because roles
+//! are often created in quick succession.
 
 use async_trait::async_trait;
 use schema::Value;
@@ -22,9 +23,9 @@ use crate::registry::request::{RequestContext, Target};
 use crate::registry::{Behaviour, Registry, object, refusals};
 use crate::status::{Status, quoted};
 
-/// What Role and ClusterRole do.
+/// The escalation check for Role and ClusterRole.
 pub(super) struct Roles;
-/// What RoleBinding and ClusterRoleBinding do.
+/// The escalation check for RoleBinding and ClusterRoleBinding.
 pub(super) struct RoleBindings;
 
 #[async_trait]
@@ -38,7 +39,7 @@ impl Behaviour for Roles {
         old: Option<&Value>,
     ) -> Result<(), Status> {
         let maker = RoleAuthor { registry, context, target };
-        // Compat: a new role's name is not yet known here.
+        // Compat: the name of a new role is not yet known at this point.
         let on = ActedOn { resource: target.resource.plural(), name: &target.name, ..maker.here() };
         if is_only_let_go(new, old) || maker.may("escalate", on) {
             return Ok(());
@@ -109,7 +110,7 @@ impl RoleAuthor<'_> {
         ActedOn { group: GROUP, namespace: &self.target.namespace, ..ActedOn::default() }
     }
 
-    /// Whether the maker has a right on a role, whatever its rules are.
+    /// Returns whether the author may perform this verb on a role, regardless of the role's rules.
     fn may(&self, verb: &str, role: ActedOn<'_>) -> bool {
         let user = &self.context.user;
         let allows = |action| {
@@ -119,7 +120,7 @@ impl RoleAuthor<'_> {
         user.is_in(MASTERS) || (!role.resource.is_empty() && allows(Action::on(user, verb, role)))
     }
 
-    /// All roles and bindings that may concern the maker, as they are stored now.
+    /// Loads the latest state of all roles and bindings that may apply to the author.
     async fn grants(&self) -> Result<Grants, Status> {
         let mut grants = Grants::default();
         for part in RbacPart::ALL {
@@ -138,7 +139,8 @@ impl RoleAuthor<'_> {
         Ok(grants)
     }
 
-    /// *Errors*: 403 that lists the rights which the maker lacks.
+    /// Checks that the author holds all `wanted` permissions. *Errors*: 403 that lists the missing
+    /// permissions.
     fn check(&self, grants: &Grants, wanted: &[PolicyRule], new: &Value) -> Result<(), Status> {
         let user = &self.context.user;
         let owned = grants.roles(user, &self.target.namespace);
@@ -170,7 +172,8 @@ impl RoleAuthor<'_> {
     }
 }
 
-/// Whether a change touches nothing but what keeps an object from being deleted.
+/// Returns whether an update changes only the fields used by garbage collection: finalizers and
+/// owner references.
 pub(crate) fn is_only_let_go(new: &Value, old: Option<&Value>) -> bool {
     let Some(old) = old else { return false };
     let without = |object: &Value| {

@@ -28,7 +28,7 @@ impl RbacPart {
     pub(super) const ALL: [RbacPart; 4] =
         [RbacPart::ClusterRoles, RbacPart::Roles, RbacPart::ClusterBindings, RbacPart::Bindings];
 
-    /// The resource.
+    /// Returns the plural resource name of this kind.
     pub(super) fn plural(self) -> &'static str {
         match self {
             RbacPart::ClusterRoles => "clusterroles",
@@ -39,10 +39,10 @@ impl RbacPart {
     }
 }
 
-/// All roles and bindings, as far as they are known.
+/// An index of all known roles and bindings.
 #[derive(Debug, Default)]
 pub(super) struct Grants {
-    /// By name, or by `namespace/name`.
+    /// The rules of each role, keyed by name for a ClusterRole and by `namespace/name` for a Role.
     roles: HashMap<String, Vec<PolicyRule>>,
     everywhere: Bindings,
     by_namespace: HashMap<String, Bindings>,
@@ -51,7 +51,7 @@ pub(super) struct Grants {
 /// The subject of a binding.
 #[derive(Debug)]
 enum RoleSubject {
-    /// A name, also that of a service account.
+    /// A user or a service account, identified by its user name.
     User {
         name: String,
         shown: String,
@@ -64,16 +64,16 @@ enum RoleSubject {
 
 #[derive(Debug)]
 struct Binding {
-    /// Where the role stands in `roles`.
+    /// The key of the bound role in `roles`.
     role: String,
-    /// As reasons show it, up to the subject.
+    /// The binding and its role as formatted in authorization reasons, without the subject.
     shown: String,
     /// The message to report if the role does not exist.
     no_role: String,
     subjects: Vec<RoleSubject>,
 }
 
-/// The bindings of one namespace, or those that count everywhere.
+/// The bindings of one namespace, or the cluster-wide bindings.
 #[derive(Debug, Default)]
 struct Bindings {
     by_name: HashMap<String, Arc<Binding>>,
@@ -82,8 +82,8 @@ struct Bindings {
 }
 
 impl Grants {
-    /// Takes a role or binding in, in place of what was there. The place is its name, with its
-    /// namespace and a slash before it if it has one.
+    /// Adds or replaces a role or binding. `place` is its name, or `namespace/name` if it is
+    /// namespaced.
     pub(super) fn put(&mut self, part: RbacPart, place: &str, object: &Value) {
         let (namespace, name) = place.split_once('/').unwrap_or(("", place));
         match part {
@@ -98,7 +98,7 @@ impl Grants {
         }
     }
 
-    /// Forgets a role or binding.
+    /// Removes a role or binding.
     pub(super) fn remove(&mut self, part: RbacPart, place: &str) {
         match (part, place.split_once('/')) {
             (RbacPart::ClusterRoles | RbacPart::Roles, _) => drop(self.roles.remove(place)),
@@ -114,7 +114,7 @@ impl Grants {
         }
     }
 
-    /// Forgets all of one sort.
+    /// Removes all objects of one RBAC kind.
     pub(super) fn clear(&mut self, part: RbacPart) {
         match part {
             RbacPart::ClusterRoles => self.roles.retain(|place, _| place.contains('/')),
@@ -124,7 +124,8 @@ impl Grants {
         }
     }
 
-    /// The bindings of a user in a namespace. One may come once for each of the user's groups.
+    /// Returns the bindings that apply to a user in a namespace. A binding may be repeated for each
+    /// of the user's groups.
     fn bindings<'a>(
         &'a self,
         user: &'a User,
@@ -134,7 +135,7 @@ impl Grants {
         [Some(&self.everywhere), here].into_iter().flatten().flat_map(|all| all.of(user))
     }
 
-    /// Whether some rule of the user allows an action.
+    /// Returns whether any of the user's rules allows an action.
     pub(super) fn allow(&self, action: &Action<'_>) -> bool {
         self.allowing(action).is_some()
     }
@@ -146,7 +147,8 @@ impl Grants {
         })
     }
 
-    /// Why an action is allowed or not, in Kubernetes' words; empty if no rule matches.
+    /// Returns the reason why an action is allowed or denied, worded as in Kubernetes. The reason
+    /// is empty if no rule matches.
     pub(super) fn reason(&self, action: &Action<'_>) -> String {
         if let Some(binding) = self.allowing(action) {
             return format!(
@@ -162,7 +164,7 @@ impl Grants {
         }
     }
 
-    /// The rules that a user has in a namespace; or everywhere, if it is empty.
+    /// Returns a user's rules in a namespace, or the cluster-wide rules if `namespace` is empty.
     pub(super) fn rules(&self, user: &User, namespace: &str) -> KnownRules {
         let roles = self.roles(user, namespace);
         let rules = roles.rules().cloned().collect();
@@ -181,7 +183,7 @@ impl Grants {
         found
     }
 
-    /// The rules of a role: by its name, or by `namespace/name`.
+    /// Returns the rules of a role, looked up by name or by `namespace/name`.
     pub(super) fn role(&self, place: &str) -> Option<&[PolicyRule]> {
         self.roles.get(place).map(Vec::as_slice)
     }
@@ -191,7 +193,7 @@ impl Grants {
 #[derive(Default)]
 pub(super) struct BoundRoles<'g> {
     roles: Vec<&'g [PolicyRule]>,
-    /// One message for each role that does not exist.
+    /// An error message for each bound role that does not exist.
     pub(super) errors: Vec<String>,
 }
 
@@ -210,7 +212,8 @@ impl Bindings {
                 RoleSubject::User { name, .. } => self.by_user.entry(name.clone()),
                 RoleSubject::Group { name, .. } => self.by_group.entry(name.clone()),
             };
-            // A repeated subject must not repeat the work of every authorization.
+            // Index a binding only once per subject, so that duplicate subjects do not slow down
+            // every authorization.
             let bindings = of_name.or_default();
             if !bindings.last().is_some_and(|last| Arc::ptr_eq(last, &binding)) {
                 bindings.push(Arc::clone(&binding));
@@ -265,7 +268,7 @@ impl Binding {
         }
     }
 
-    /// The first subject that a user is, as reasons show it.
+    /// Returns the first subject that matches the user, formatted for an authorization reason.
     fn subject(&self, user: &User) -> &str {
         let found = self.subjects.iter().find_map(|subject| match subject {
             RoleSubject::User { name, shown } if *name == user.name => Some(shown),
@@ -277,7 +280,8 @@ impl Binding {
 }
 
 impl RoleSubject {
-    /// Compat: a service account without a namespace is one of the binding's own.
+    /// Parses a subject. Compat: a service account without a namespace is in the binding's
+    /// namespace.
     fn read(namespace: &str, subject: &Value) -> Option<RoleSubject> {
         let text = |field: &str| subject[field].as_str().unwrap_or_default();
         let (kind, name) = (text("kind"), text("name").to_owned());

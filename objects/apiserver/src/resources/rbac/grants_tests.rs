@@ -1,4 +1,4 @@
-//! Who has which rules, by roles and bindings of each sort.
+//! Tests which permissions users get from each kind of role and binding.
 
 use schema::Value;
 use serde_json::json;
@@ -15,7 +15,7 @@ fn binding(kind: &str, role: &str, subjects: Value) -> Value {
     json!({"roleRef": {"kind": kind, "name": role}, "subjects": subjects})
 }
 
-/// Roles and bindings of each sort, for users, groups and service accounts.
+/// Builds roles and bindings of each kind, for users, groups and service accounts.
 fn grants() -> Grants {
     let mut grants = Grants::default();
     let objects = [

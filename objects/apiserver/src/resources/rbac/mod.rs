@@ -1,4 +1,4 @@
-//! The kinds of the group `rbac.authorization.k8s.io`, and what is decided by them.
+//! The kinds in the `rbac.authorization.k8s.io` API group, and the RBAC authorizer that uses them.
 
 pub(crate) mod authorizer;
 pub(crate) mod cluster_role;

@@ -1,4 +1,4 @@
-//! Role: what its subjects may do in one namespace.
+//! Role: a set of permissions within one namespace.
 
 use super::escalation::Roles;
 use crate::registry::kind::{GENERIC, Hooks, Kind};
@@ -7,7 +7,7 @@ use crate::status::FieldErrors;
 use crate::validation::at::At;
 use crate::validation::metadata::NameRule;
 
-/// What the server knows of Role.
+/// The validation, escalation checks and storage rules of Role.
 pub(crate) const KIND: Kind = Kind {
     hooks: Hooks {
         name: NameRule::PathSegment,

@@ -15,7 +15,7 @@ use crate::validation::checks;
 use crate::validation::edit::{self, each, fill_zero, make};
 use crate::validation::metadata::NameRule;
 
-/// What the server knows of RoleBinding.
+/// The defaults, validation, storage rules and table columns of RoleBinding.
 pub(crate) const KIND: Kind = Kind {
     hooks: Hooks {
         name: NameRule::PathSegment,
@@ -66,7 +66,7 @@ pub(super) fn binding(binding: &At, namespaced: bool, errors: &mut FieldErrors) 
     }
 }
 
-/// Compat: shown are the names in Go.
+/// Rejects a change of `roleRef`. Compat: the error shows the Go field names.
 pub(super) fn role_kept(new: &At, old: &At, errors: &mut FieldErrors) {
     if new.value == old.value {
         return;

@@ -22,7 +22,7 @@ const ADMIN_LABEL: &str = "resource.kubernetes.io/admin-access";
 /// The user attribute that names the node of a token's pod.
 const NODE_NAME: &str = "authentication.kubernetes.io/node-name";
 
-/// The checks of one kind.
+/// The content-dependent permission checks for ResourceClaim or ResourceClaimTemplate.
 pub(super) struct ClaimAccess {
     /// The path of the device requests in an object of the kind.
     pub(super) requests: &'static str,
@@ -44,7 +44,8 @@ impl Behaviour for ClaimAccess {
         }
         let mut errors = FieldErrors::new();
         if let Some(index) = first_with_flag(new, self.requests, "exactly.adminAccess") {
-            // Compat: the path is that of a claim, also for a template, and omits `exactly`.
+            // Compat: the error uses a claim's field path, even for a template, and omits
+            // `exactly`.
             let path = FieldPath::new("spec.devices.requests").index(index);
             check_admin_label(registry, target, &path, &mut errors).await?;
         }
@@ -86,7 +87,8 @@ fn first_with_flag(object: &Value, list: &'static str, flag: &'static str) -> Op
     At::root(object).at(list).items().position(|item| item.at(flag).flag())
 }
 
-/// Reads the namespace from the store, so that removing the label takes effect at once.
+/// Checks that the namespace has the label for administrative access. Reads the namespace from the
+/// store, so that removing the label takes effect immediately.
 async fn check_admin_label(
     registry: &Registry,
     target: &Target,
@@ -105,7 +107,8 @@ async fn check_admin_label(
     Ok(())
 }
 
-/// Devices belong to no namespace, so binding them needs a cluster-wide permission.
+/// Checks the permission to allocate or reserve a claim. Devices are not namespaced, so the
+/// permission must be cluster-wide.
 fn check_binding(context: &RequestContext, new: &Value, old: &Value, errors: &mut FieldErrors) {
     if ["allocation", "reservedFor"].iter().all(|field| new[*field] == old[*field]) {
         return;
@@ -162,7 +165,8 @@ fn changed_drivers<'v>(new: &'v Value, old: &'v Value) -> BTreeSet<&'v str> {
     changed.map(|id| id.driver).collect()
 }
 
-/// Whether the user is the service account of a pod on the only node that the allocation selects.
+/// Returns whether the user is the service account of a pod on the only node that the allocation
+/// selects.
 fn runs_on_allocated_node(user: &User, allocation: &Value) -> bool {
     let nodes = user.extra.iter().find(|(key, _)| *key == NODE_NAME);
     let Some([node]) = nodes.map(|(_, nodes)| nodes.as_slice()) else { return false };

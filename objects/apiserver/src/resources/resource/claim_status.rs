@@ -12,7 +12,7 @@ use crate::status::{BadValue, FieldErrors, quoted};
 use crate::validation::at::At;
 use crate::validation::{checks, edit};
 
-/// *Source*: the API's own limits.
+/// The maximum number of consumers of a claim. *Source*: the limits of the Kubernetes API.
 const CONSUMERS_MAX: usize = 256;
 const RESULTS_MAX: usize = 32;
 
@@ -32,7 +32,7 @@ impl<'v> DeviceId<'v> {
         Self { driver, pool, device, share }
     }
 
-    /// Compat: kube-apiserver prints its internal type.
+    /// Formats the device ID for an error. Compat: kube-apiserver prints its internal type.
     fn shown(self) -> BadValue {
         let parts = [self.driver, self.pool, self.device, self.share];
         let parts: Vec<&str> = parts.into_iter().filter(|part| !part.is_empty()).collect();
@@ -57,7 +57,7 @@ pub(super) fn drop_deallocated(new: &mut Value, old: &Value) {
     }
 }
 
-/// Validates an update of the status.
+/// Validates an update of a ResourceClaim's status.
 pub(super) fn validate(new: &At, old: &At, errors: &mut FieldErrors) {
     let (status, was) = (new.at("status"), old.at("status"));
     let consumers = status.at("reservedFor");

@@ -1,4 +1,4 @@
-//! DeviceClass: a sort of devices that pods can claim.
+//! DeviceClass: a category of devices that pods can claim.
 
 use super::devices;
 use crate::registry::kind::{GENERIC, Hooks, Kind};
@@ -8,7 +8,7 @@ use crate::tables::columns::{AGE, NAME, Printer};
 use crate::validation::at::At;
 use crate::validation::metadata::NameRule;
 
-/// What the server knows of DeviceClass.
+/// The validation, storage rules and table columns of DeviceClass.
 pub(crate) const KIND: Kind = Kind {
     hooks: Hooks {
         name: NameRule::LongName,

@@ -1,4 +1,4 @@
-//! DeviceTaintRule: keeps pods away from some devices.
+//! DeviceTaintRule: taints the selected devices to keep pods off them.
 
 use schema::Value;
 use serde_json::json;
@@ -16,7 +16,7 @@ use crate::validation::at::At;
 use crate::validation::checks;
 use crate::validation::edit::{fill, take_from, with};
 
-/// What the server knows of DeviceTaintRule.
+/// The defaults, validation, storage rules and table columns of DeviceTaintRule.
 pub(crate) const KIND: Kind = Kind {
     hooks: Hooks {
         prepare_create: be_dated,
@@ -36,7 +36,7 @@ pub(crate) const KIND: Kind = Kind {
     ..Kind::of("resource.k8s.io", "DeviceTaintRule")
 };
 
-/// A taint says since when it is there.
+/// Defaults the taint's `timeAdded` to the creation time.
 fn be_dated(rule: &mut Value) {
     let now = rule["metadata"]["creationTimestamp"].clone();
     with(rule, "spec.taint", |taint| fill(taint, "timeAdded", now));

@@ -1,6 +1,7 @@
-//! Devices that are asked for, as claims, their templates and classes say it.
+//! Defaults and validation for the device requests in ResourceClaims, their templates and
+//! DeviceClasses.
 //!
-//! Expressions in CEL are not compiled.
+//! CEL expressions are not compiled.
 
 use std::collections::{HashMap, HashSet};
 
@@ -12,12 +13,12 @@ use crate::validation::at::At;
 use crate::validation::checks;
 use crate::validation::edit::{each, fill, fill_zero, text, with};
 
-/// Most entries of a list. *Source*: the API's own limits.
+/// The maximum number of entries in a list. *Source*: the limits of the Kubernetes API.
 const LIST_MAX: usize = 32;
 const ALTERNATIVES_MAX: usize = 8;
 const ID_BYTES_MAX: usize = 32;
 
-/// Fills in how many devices are meant.
+/// Defaults the allocation mode and device count of each request.
 pub(super) fn default_claim(spec: &mut Value) {
     let count = |request: &mut Value| {
         fill(request, "allocationMode", "ExactCount");
@@ -31,7 +32,7 @@ pub(super) fn default_claim(spec: &mut Value) {
     });
 }
 
-/// The requests of a claim, with those of which one is enough.
+/// The names of a claim's requests, each with the names of its `firstAvailable` subrequests.
 struct Names<'v>(HashMap<&'v str, HashSet<&'v str>>);
 
 impl<'v> Names<'v> {
@@ -52,7 +53,7 @@ impl<'v> Names<'v> {
     }
 }
 
-/// What a claim asks for.
+/// Validates the device requests, constraints and configuration in a claim's spec.
 pub(super) fn claim(spec: &At, errors: &mut FieldErrors) {
     let devices = spec.at("devices");
     let requests = devices.at("requests");
@@ -77,7 +78,7 @@ pub(super) fn claim(spec: &At, errors: &mut FieldErrors) {
     }
 }
 
-/// Whether a list has at most so many items. Reports it otherwise.
+/// Returns whether a list has at most `most` items, and reports an error if it has more.
 pub(super) fn fits(list: &At, most: usize, errors: &mut FieldErrors) -> bool {
     if list.len() > most {
         list.too_many(errors, most);
@@ -92,7 +93,7 @@ fn unique_names(list: &At, errors: &mut FieldErrors) {
     });
 }
 
-/// Compat: a request is shown in the order of its fields in Go.
+/// Formats a request for an error. Compat: the fields are in the order of the Go struct.
 fn shown(value: &Value) -> String {
     const FIRST: [&str; 5] = ["name", "exactly", "firstAvailable", "deviceClassName", "selectors"];
     match value {
@@ -135,7 +136,7 @@ fn request(request: &At, errors: &mut FieldErrors) {
     }
 }
 
-/// Of which class, how many, and which of them.
+/// Validates the device class, selectors, count and tolerations of a request.
 fn wanted(at: &At, errors: &mut FieldErrors) {
     checks::required_format(&at.at("deviceClassName"), errors, formats::dns_subdomain);
     selectors(&at.at("selectors"), errors);
@@ -168,7 +169,7 @@ fn toleration(at: &At, errors: &mut FieldErrors) {
     checks::optional_one_of(&at.at("effect"), errors, &["NoExecute", "NoSchedule", "None"]);
 }
 
-/// Which devices are meant.
+/// Validates a list of device selectors.
 pub(super) fn selectors(list: &At, errors: &mut FieldErrors) {
     if fits(list, LIST_MAX, errors) {
         for selector in list.items().filter(|selector| !selector.has("cel")) {
@@ -221,7 +222,7 @@ fn full_name(at: &At, errors: &mut FieldErrors) {
     }
 }
 
-/// `name` or `domain/name`.
+/// Validates an attribute name of the form `name` or `domain/name`.
 pub(super) fn attribute_name(at: &At, name: &str, errors: &mut FieldErrors) {
     let (domain, id) = name.split_once('/').map_or((None, name), |(domain, id)| (Some(domain), id));
     match domain {
@@ -244,7 +245,7 @@ pub(super) fn attribute_name(at: &At, name: &str, errors: &mut FieldErrors) {
     }
 }
 
-/// The configuration for the driver of a device.
+/// Validates the opaque configuration for a device driver.
 pub(super) fn config(config: &At, errors: &mut FieldErrors) {
     let opaque = config.at("opaque");
     if !opaque.is_set() {
@@ -259,7 +260,7 @@ pub(super) fn config(config: &At, errors: &mut FieldErrors) {
     }
 }
 
-/// A pool of devices: subdomains with slashes between them.
+/// Validates the name of a device pool: DNS subdomains separated by slashes.
 pub(super) fn pool_name(at: &At, errors: &mut FieldErrors) {
     const BYTES_MAX: usize = 253;
     if !checks::required(at, errors) {
@@ -275,7 +276,7 @@ pub(super) fn pool_name(at: &At, errors: &mut FieldErrors) {
     }
 }
 
-/// Validates a device taint. Its effect is checked only when it is new.
+/// Validates a device taint. Its effect is checked only if it is new or changed.
 pub(super) fn taint(at: &At, effect_before: Option<&str>, errors: &mut FieldErrors) {
     checks::format(&at.at("key"), errors, formats::qualified_name);
     checks::optional_format(&at.at("value"), errors, formats::label_value);

@@ -1,4 +1,4 @@
-//! ResourceClaim: devices that a pod needs.
+//! ResourceClaim: a request for the devices that a pod needs.
 
 use schema::Value;
 use serde_json::json;
@@ -12,7 +12,7 @@ use crate::tables::read::{at, count, is_being_deleted};
 use crate::validation::checks;
 use crate::validation::edit::with;
 
-/// What the server knows of ResourceClaim.
+/// The defaults, validation, storage rules and table columns of ResourceClaim.
 pub(crate) const KIND: Kind = Kind {
     hooks: Hooks {
         default: |claim| with(claim, "spec", devices::default_claim),

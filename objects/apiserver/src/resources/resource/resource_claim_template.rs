@@ -1,4 +1,4 @@
-//! ResourceClaimTemplate: from which each pod gets a claim of its own.
+//! ResourceClaimTemplate: a template from which a separate ResourceClaim is created for each pod.
 
 use super::claim_access::ClaimAccess;
 use super::device_class::COLUMNS;
@@ -8,7 +8,7 @@ use crate::registry::rules::ResourceRule;
 use crate::validation::checks;
 use crate::validation::edit::with;
 
-/// What the server knows of ResourceClaimTemplate.
+/// The defaults, validation, storage rules and table columns of ResourceClaimTemplate.
 pub(crate) const KIND: Kind = Kind {
     hooks: Hooks {
         default: |template| with(template, "spec.spec", devices::default_claim),

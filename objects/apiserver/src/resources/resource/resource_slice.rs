@@ -1,4 +1,4 @@
-//! ResourceSlice: devices that a driver has to offer.
+//! ResourceSlice: the devices that a driver makes available.
 
 use schema::Value;
 use serde_json::json;
@@ -18,7 +18,7 @@ use crate::validation::at::At;
 use crate::validation::checks;
 use crate::validation::edit::{each, fill};
 
-/// What the server knows of ResourceSlice.
+/// The defaults, validation, storage rules and table columns of ResourceSlice.
 pub(crate) const KIND: Kind = Kind {
     hooks: Hooks {
         prepare_create: be_dated,
@@ -37,7 +37,7 @@ pub(crate) const KIND: Kind = Kind {
     ..Kind::of("resource.k8s.io", "ResourceSlice")
 };
 
-/// Taints say since when they are there.
+/// Defaults `timeAdded` of each device taint to the creation time.
 fn be_dated(slice: &mut Value) {
     let now = slice["metadata"]["creationTimestamp"].clone();
     each(slice, "spec.devices", |device| {
@@ -80,7 +80,7 @@ fn slice(spec: &At, errors: &mut FieldErrors) {
     }
 }
 
-/// The nodes that have the devices, said in one of four ways.
+/// Validates that exactly one of the four fields that select the devices' nodes is set.
 fn places(spec: &At, errors: &mut FieldErrors) {
     const WAYS: [&str; 4] = ["nodeName", "nodeSelector", "allNodes", "perDeviceNodeSelection"];
     const ONE: &str = "exactly one of `nodeName`, `nodeSelector`, `allNodes`, \

@@ -1,8 +1,8 @@
-//! The admission plugin Priority: a pod has the priority of its PriorityClass, and at most one
-//! class is the default for pods that name no class.
+//! The Priority admission plugin: gives a pod the priority of its PriorityClass, and ensures that
+//! at most one class is the global default.
 //!
-//! Invariant: a class that the cache does not have is looked for in the storage before a pod is
-//! refused.
+//! Invariant: a class that is missing from the cache is looked up in storage before a pod is
+//! rejected.
 
 use schema::Value;
 
@@ -12,7 +12,7 @@ use crate::registry::served_resource::ServedResource;
 use crate::registry::serving::Registry;
 use crate::status::Status;
 
-/// The name by which this plugin is switched off.
+/// The name used to disable this admission plugin.
 const PLUGIN: &str = "Priority";
 const CLASSES: (&str, &str, &str) = ("scheduling.k8s.io", "v1", "priorityclasses");
 const NAME: &str = "priorityClassName";
@@ -20,7 +20,7 @@ const POLICY: &str = "preemptionPolicy";
 /// The field of a cached class that shows whether it is the default class.
 const GLOBAL_DEFAULT: &str = "globalDefault";
 
-/// What a class says of its pods.
+/// The priority and preemption policy that a PriorityClass gives its pods.
 struct PodPriority {
     class: String,
     value: i64,
@@ -38,9 +38,9 @@ impl PodPriority {
     }
 }
 
-/// Gives a new pod what its class says.
+/// Sets a new pod's priority and preemption policy from its PriorityClass.
 ///
-/// *Errors*: the class is not there, or the pod says something else.
+/// *Errors*: the class does not exist, or the pod specifies different values.
 pub(crate) async fn fill(
     registry: &Registry,
     row: &ServedResource,
@@ -89,8 +89,8 @@ pub(crate) async fn fill(
     Ok(())
 }
 
-/// Keeps what was filled in at the creation where an update leaves it out, as a pod's own manifest
-/// does.
+/// Preserves the priority and preemption policy that were set on create if an update omits them, as
+/// the pod's original manifest does.
 pub(crate) fn keep(registry: &Registry, pod: &mut Value, old: &Value) {
     let spec = pod["spec"].as_object_mut().filter(|_| registry.runs_plugin(PLUGIN));
     let Some(spec) = spec else { return };
@@ -102,7 +102,7 @@ pub(crate) fn keep(registry: &Registry, pod: &mut Value, old: &Value) {
     }
 }
 
-/// Refuses a second class for all pods that name none.
+/// Rejects a second PriorityClass that is marked as the global default.
 pub(crate) async fn check_only_default(
     registry: &Registry,
     row: &ServedResource,
@@ -121,12 +121,13 @@ pub(crate) async fn check_only_default(
     Err(refusals::of_admission(row, class, &why))
 }
 
-/// The class of pods that name none; the lowest, should two have been made at once.
+/// Returns the global default PriorityClass. If a race created several, returns the one with the
+/// lowest value.
 async fn global_default(registry: &Registry) -> Result<Option<Value>, Status> {
     let (group, version, plural) = CLASSES;
     let Some(row) = registry.resource(group, version, plural) else { return Ok(None) };
     let query = ListQuery {
-        // As it is cached: every pod that is created asks.
+        // Accept a possibly stale cache, because this query runs whenever a pod is created.
         resource_version: Some("0".to_owned()),
         selection: Selection::by(|class| class.field(GLOBAL_DEFAULT) == Some("true")),
         ..ListQuery::default()

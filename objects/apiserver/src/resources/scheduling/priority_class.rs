@@ -1,4 +1,4 @@
-//! PriorityClass: how important the pods that name it are.
+//! PriorityClass: defines the scheduling priority of the pods that refer to it.
 
 use async_trait::async_trait;
 use schema::Value;
@@ -18,7 +18,7 @@ use crate::validation::checks;
 use crate::validation::edit::fill;
 use crate::validation::metadata::NameRule;
 
-/// What the server knows of PriorityClass.
+/// The defaults, validation, storage rules and table columns of PriorityClass.
 pub(crate) const KIND: Kind = Kind {
     hooks: Hooks {
         name: NameRule::Subdomain,
@@ -67,7 +67,7 @@ impl Behaviour for PriorityClasses {
     }
 }
 
-/// The highest that is not the system's own.
+/// The highest priority of a user-defined class.
 const PRIORITY_MAX: i64 = 1_000_000_000;
 
 fn priority(class: &At, errors: &mut FieldErrors) {
@@ -112,7 +112,7 @@ const COLUMNS: Printer = Printer::of(&[
     }),
 ]);
 
-/// Clients cannot select by this field; only admission does.
+/// Extracts `globalDefault` for use by admission. Clients cannot select by this field.
 fn selectable_fields(object: &Value) -> Fields {
     scalars(object, &["globalDefault"])
 }

@@ -1,6 +1,6 @@
-//! What a PersistentVolumeClaim owes to its StorageClass: the admission plugins
-//! DefaultStorageClass, by which claims without a class get one, and PersistentVolumeClaimResize,
-//! by which they grow only where the class lets them.
+//! Two admission plugins for PersistentVolumeClaims. DefaultStorageClass gives the default
+//! StorageClass to claims without a class. PersistentVolumeClaimResize lets a claim grow only if
+//! its class allows expansion.
 
 use async_trait::async_trait;
 use schema::Value;
@@ -13,10 +13,11 @@ use crate::resources::default_class;
 use crate::status::Status;
 
 const CLASSES: (&str, &str, &str) = ("storage.k8s.io", "v1", "storageclasses");
-/// Where the class stood before the spec had a field for it; it counts before that.
+/// The legacy annotation that held the storage class before `spec.storageClassName` existed. It
+/// takes precedence over that field.
 const CLASS: &str = "volume.beta.kubernetes.io/storage-class";
 
-/// What claims do that needs their classes.
+/// The admission steps for PersistentVolumeClaims that depend on their StorageClass.
 pub(crate) struct ClaimClasses;
 
 #[async_trait]
@@ -70,7 +71,8 @@ impl Behaviour for ClaimClasses {
     }
 }
 
-/// The class that a claim names. An empty one is named too: it means none.
+/// Returns the storage class that a claim specifies. An empty name is returned too: it explicitly
+/// requests no class.
 fn class_of(claim: &Value) -> Option<&str> {
     let annotated = claim["metadata"]["annotations"][CLASS].as_str();
     annotated.or_else(|| claim["spec"]["storageClassName"].as_str())

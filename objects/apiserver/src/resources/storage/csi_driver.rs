@@ -1,4 +1,4 @@
-//! CSIDriver: what a storage driver can do.
+//! CSIDriver: describes the capabilities of a storage driver.
 
 use std::collections::HashSet;
 
@@ -15,7 +15,7 @@ use crate::validation::checks;
 use crate::validation::edit::{self, fill, make, set};
 use crate::validation::metadata::NameRule;
 
-/// What the server knows of CSIDriver.
+/// The defaults, validation, storage rules and table columns of CSIDriver.
 pub(crate) const KIND: Kind = Kind {
     hooks: Hooks {
         name: NameRule::Subdomain,
@@ -79,7 +79,7 @@ fn driver(spec: &At, errors: &mut FieldErrors) {
     }
     let modes = spec.at("volumeLifecycleModes");
     for mode in modes.items() {
-        // Compat: what is not supported is said of the list.
+        // Compat: an unsupported mode is reported on the list, not on the item.
         checks::one_of(&modes.with(mode.value), errors, &["Persistent", "Ephemeral"]);
     }
     let period = spec.at("nodeAllocatableUpdatePeriodSeconds");

@@ -15,7 +15,7 @@ use crate::validation::at::At;
 use crate::validation::checks;
 use crate::validation::metadata::NameRule;
 
-/// What the server knows of CSINode.
+/// The validation, storage rules and table columns of CSINode.
 pub(crate) const KIND: Kind = Kind {
     hooks: Hooks {
         name: NameRule::Subdomain,
@@ -50,7 +50,7 @@ fn drivers(list: &At, errors: &mut FieldErrors) {
     }
 }
 
-/// Compat: what is wrong with a key is said of the driver.
+/// Validates a driver's topology keys. Compat: errors are reported on the driver, not on the key.
 fn topology_keys(driver: &At, errors: &mut FieldErrors) {
     let mut keys = HashSet::new();
     for key in driver.at("topologyKeys").items() {
@@ -66,7 +66,8 @@ fn topology_keys(driver: &At, errors: &mut FieldErrors) {
     }
 }
 
-/// A driver that stays does not change, except for how much it can attach.
+/// Validates an update. An existing driver entry is immutable, except for its allocatable volume
+/// count.
 fn update_node(new: &At, old: &At, errors: &mut FieldErrors) {
     let (list, was) = (new.at("spec.drivers"), old.at("spec.drivers"));
     drivers(&list, errors);

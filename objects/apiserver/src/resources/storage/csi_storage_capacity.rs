@@ -1,4 +1,4 @@
-//! CSIStorageCapacity: how much a storage driver has left.
+//! CSIStorageCapacity: the remaining capacity that a storage driver reports.
 
 use values::formats;
 
@@ -10,7 +10,7 @@ use crate::validation::at::At;
 use crate::validation::checks;
 use crate::validation::metadata::NameRule;
 
-/// What the server knows of CSIStorageCapacity.
+/// The validation and storage rules of CSIStorageCapacity.
 pub(crate) const KIND: Kind = Kind {
     hooks: Hooks {
         name: NameRule::Subdomain,

@@ -1,4 +1,4 @@
-//! StorageClass: how volumes are made.
+//! StorageClass: describes how volumes are provisioned.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -16,7 +16,7 @@ use crate::validation::checks;
 use crate::validation::edit::fill;
 use crate::validation::metadata::NameRule;
 
-/// What the server knows of StorageClass.
+/// The defaults, validation, storage rules and table columns of StorageClass.
 pub(crate) const KIND: Kind = Kind {
     hooks: Hooks {
         name: NameRule::Subdomain,
@@ -59,7 +59,7 @@ fn storage(class: &At, errors: &mut FieldErrors) {
     topologies(&class.at("allowedTopologies"), errors);
 }
 
-/// *Units*: bytes, of all keys and values.
+/// The maximum total size of all parameter keys and values. *Units*: bytes.
 const PARAMETERS_BYTES_MAX: usize = 256 * 1024;
 
 const PARAMETERS_MAX: usize = 512;
@@ -81,12 +81,12 @@ fn parameters(map: &At, errors: &mut FieldErrors) {
     }
 }
 
-/// What a term asks for: values by key.
+/// The label values that a topology term requires, by label key.
 type TermValues<'v> = BTreeMap<&'v str, BTreeSet<&'v str>>;
 
-/// Where volumes may be: no term asks for what another one does.
+/// Validates `allowedTopologies`, in which no two terms may be equal.
 fn topologies(terms: &At, errors: &mut FieldErrors) {
-    // Compat: a term that asks for nothing counts as one that was there before.
+    // Compat: an empty term is reported as a duplicate.
     let mut seen = BTreeSet::from([TermValues::new()]);
     for term in terms.items() {
         let asked = term_of(&term, errors);
@@ -135,7 +135,8 @@ const COLUMNS: Printer = Printer {
     ])
 };
 
-/// The annotations of which one says that a class is that of claims that name none.
+/// The annotations that mark a class as the default for claims that do not specify a class. Either
+/// is sufficient.
 pub(super) const DEFAULT: [&str; 2] = [
     "storageclass.kubernetes.io/is-default-class",
     "storageclass.beta.kubernetes.io/is-default-class",

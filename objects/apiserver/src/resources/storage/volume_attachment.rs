@@ -1,4 +1,4 @@
-//! VolumeAttachment: a volume that is to be attached to a node.
+//! VolumeAttachment: a request to attach a volume to a node.
 
 use serde_json::json;
 use values::formats;
@@ -12,7 +12,7 @@ use crate::validation::at::At;
 use crate::validation::metadata::NameRule;
 use crate::validation::{checks, edit};
 
-/// What the server knows of VolumeAttachment.
+/// The validation, storage rules and table columns of VolumeAttachment.
 pub(crate) const KIND: Kind = Kind {
     hooks: Hooks {
         name: NameRule::Subdomain,

@@ -1,4 +1,4 @@
-//! VolumeAttributesClass: attributes that volumes can be given later.
+//! VolumeAttributesClass: a set of volume attributes that can be changed after provisioning.
 
 use serde_json::json;
 
@@ -10,7 +10,7 @@ use crate::validation::checks;
 use crate::validation::edit::add_finalizer;
 use crate::validation::metadata::NameRule;
 
-/// What the server knows of VolumeAttributesClass.
+/// The admission, validation, storage rules and table columns of VolumeAttributesClass.
 pub(crate) const KIND: Kind = Kind {
     hooks: Hooks {
         name: NameRule::Subdomain,

@@ -11,7 +11,7 @@ use crate::tables::read::{at, items, text};
 use crate::validation::at::At;
 use crate::validation::checks;
 
-/// What the server knows of StorageVersionMigration.
+/// The validation, storage rules and table columns of StorageVersionMigration.
 pub(crate) const KIND: Kind = Kind {
     hooks: Hooks { create: migration, update: change, status: change_status, ..NAMED },
     rule: ResourceRule {
@@ -43,12 +43,12 @@ fn change(new: &At, old: &At, errors: &mut FieldErrors) {
     migration(new, errors);
     let (spec, resource) = (new.at("spec"), new.at("spec.resource"));
     if spec.value != old.at("spec").value {
-        // Compat: the real one shows its internal form.
+        // Compat: kube-apiserver shows the spec in its internal form.
         spec.invalid_as(errors, json!({"Resource": resource.value}), checks::IMMUTABLE);
     }
 }
 
-/// How far it is does not go back.
+/// Validates a status update. The recorded progress of a migration cannot be reverted.
 fn change_status(new: &At, old: &At, errors: &mut FieldErrors) {
     let is = |migration: &At, wanted: &str| {
         let conditions = migration.at("status.conditions");

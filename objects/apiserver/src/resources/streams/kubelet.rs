@@ -1,6 +1,6 @@
-//! Logs, commands and forwarded ports of a pod, from the kubelet of its node.
+//! Forwards a pod's log, exec, attach and port-forward requests to the kubelet of its node.
 //!
-//! Compat: the checks, their order and their words are kube-apiserver's.
+//! Compat: the checks, their order and their messages match kube-apiserver.
 
 use std::net::IpAddr;
 
@@ -19,10 +19,11 @@ use crate::status::{Reason, Status, quoted};
 use crate::tables::read::{integer, items, text};
 
 const DEFAULT_PORT: u16 = 10250;
-/// A kubelet's longer refusal is not quoted.
+/// The maximum size of a kubelet error body that is included in the response. A longer body is
+/// omitted.
 const REFUSAL_BYTES_MAX: usize = 50_000;
 
-/// Answers `log`.
+/// Handles the `log` subresource.
 pub(super) async fn log(request: &StreamRequest<'_>) -> Result<Answer, Status> {
     let StreamRequest { door, ask, name, .. } = *request;
     let options = LogOptions::read(&ask.query, name)?;
@@ -72,7 +73,7 @@ async fn log_refusal(pod: &str, response: Response<Incoming>) -> Status {
     Status { code, reason, message, ..Status::not_found("", "pods/log", pod) }
 }
 
-/// Answers `exec`, `attach` and `portforward`.
+/// Handles the `exec`, `attach` and `portforward` subresources.
 pub(super) async fn session(
     request: &StreamRequest<'_>,
     options: &Value,
@@ -106,7 +107,8 @@ pub(super) async fn session(
     forward::answer(ask, response).map_err(Status::unknown)
 }
 
-/// The container with this name, or the only one. *Errors*: 400.
+/// Returns the container with this name, or the pod's only container if no name is given.
+/// *Errors*: 400.
 fn container<'a>(pod: &'a Value, wanted: &str) -> Result<&'a Value, Status> {
     let name = text(pod, "metadata.name");
     let lists = ["spec.initContainers", "spec.containers", "spec.ephemeralContainers"];
@@ -137,7 +139,7 @@ fn url(
     Ok(format!("https://{address}/{route}/{namespace}/{}{container}{mark}{query}", request.name))
 }
 
-/// The host and port of a node's kubelet. *Errors*: it has no usable address.
+/// Returns the host and port of a node's kubelet. *Errors*: the node has no usable address.
 pub(super) fn address<'a>(node: &'a Value, types: &[String]) -> Result<(&'a str, u16), Status> {
     let known = items(node, "status.addresses");
     let Some(found) = types.iter().find_map(|wanted| known.iter().find(|it| it["type"] == *wanted))
@@ -149,7 +151,8 @@ pub(super) fn address<'a>(node: &'a Value, types: &[String]) -> Result<(&'a str,
             "no preferred addresses found; known addresses: [{known}]"
         )));
     };
-    // A node may write any text there. With a path in it, it would choose what a kubelet is asked.
+    // A node can write any text as its address. An address with a path in it would let the node
+    // choose which kubelet URL is requested.
     let host = text(found, "address");
     let is_name = host.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"-._".contains(&byte));
     if host.is_empty() || !(is_name || host.parse::<IpAddr>().is_ok()) {

@@ -1,7 +1,7 @@
-//! Makes the redirects and the links of a proxied page lead through the proxy again.
+//! Rewrites the redirects and links of a proxied page so that they also go through the proxy.
 //!
-//! Invariants: a page is rewritten as it passes, in bounded memory; every byte that is no part of
-//! a link stays as it is.
+//! Invariants: a page is rewritten while it streams, in bounded memory. Bytes that are not part of
+//! a link are unchanged.
 
 use std::io::Write as _;
 use std::mem::take;
@@ -15,7 +15,7 @@ use crate::rest::answer::{self, Answer};
 use crate::rest::forward::ByteChunks;
 use crate::rest::request_info::header;
 
-/// The attributes that hold a link, each with its elements.
+/// The HTML attributes that hold a link, each with the elements that have it.
 const LINKS: [(&str, &str); 15] = [
     ("action", "form"),
     ("background", "body"),
@@ -33,23 +33,24 @@ const LINKS: [(&str, &str); 15] = [
     ("src", "audio embed frame iframe img input script source video"),
     ("usemap", "img input object"),
 ];
-/// The ends of the elements whose content has no tags.
+/// The closing tags of the elements whose content is raw text.
 const TEXT_ENDS: [&str; 4] = ["</script", "</style", "</textarea", "</title"];
-/// What is kept of a name, and of the beginning of a link.
+/// The maximum number of bytes buffered for a name or for the start of a link.
 const KEPT_BYTES_MAX: usize = 2048;
-/// So much is unpacked at a time; it can grow a thousandfold.
+/// The maximum number of compressed bytes to decompress at a time. The data can grow a
+/// thousandfold.
 const PACKED_BYTES_MAX: usize = 512;
 
-/// The way to a server through the proxy.
+/// The information needed to rewrite links to a backend so that they go through the proxy.
 pub(super) struct LinkPrefix {
-    /// The path up to `proxy`, escaped.
+    /// The escaped request path, up to and including `proxy`.
     pub(super) prefix: String,
-    /// The hosts by which the server may name itself.
+    /// The host names that the backend may use in links to itself.
     pub(super) hosts: [String; 2],
 }
 
 impl LinkPrefix {
-    /// Rewrites a redirect or a page; any other answer stays as it is.
+    /// Rewrites a redirect or an HTML page. Any other response is returned unchanged.
     pub(super) fn apply(self, mut answer: Answer) -> Answer {
         let headers = answer.headers_mut();
         if let Some(location) = headers.get_mut(LOCATION) {
@@ -77,7 +78,8 @@ impl LinkPrefix {
         })
     }
 
-    /// A link from the server's root gets the prefix; relative and foreign ones stay.
+    /// Adds the proxy prefix to a link with an absolute path on the backend. Relative links and
+    /// links to other hosts are unchanged.
     fn rewrite(&self, link: &[u8]) -> Vec<u8> {
         let starts = ["//", "http://", "https://"];
         let path = match starts.iter().find_map(|it| link.strip_prefix(it.as_bytes())) {
@@ -106,7 +108,7 @@ fn unpacked(chunks: ByteChunks) -> ByteChunks {
     unpacked.boxed()
 }
 
-/// Where in a page the next byte is.
+/// The state of the HTML scanner: the part of the page that the next byte belongs to.
 #[derive(Clone, Copy, Default)]
 enum PagePart {
     #[default]
@@ -115,9 +117,10 @@ enum PagePart {
     Space,
     Attribute,
     BeforeValue,
-    /// With the quote that ends it.
+    /// An attribute value, with the quote character that ends it, if any.
     Value(Option<u8>),
-    /// A comment or a script, with its end and how many bytes of that have come.
+    /// A comment or raw text such as a script, with its terminator and the number of terminator
+    /// bytes matched so far.
     Until(&'static str, usize),
 }
 
@@ -126,7 +129,7 @@ struct PageScanner {
     part: PagePart,
     element: String,
     attribute: String,
-    /// The beginning of a link that has not been passed on yet.
+    /// The buffered start of a link that has not been written out yet.
     link: Option<Vec<u8>>,
 }
 

@@ -1,11 +1,13 @@
-//! Connections into pods, services and nodes: `log`, `exec`, `attach`, `portforward` and `proxy`.
+//! Streaming connections to pods, services and nodes: `log`, `exec`, `attach`, `portforward` and
+//! `proxy`.
 //!
-//! `options` reads the query, `kubelet` and `proxies` pass the request on, `links` rewrites what
-//! comes back through a proxy, and `simulated` answers for nodes that have no kubelet. SPDY and
-//! WebSocket pass as bytes: the kubelet translates what its runtime does not speak.
+//! `options` parses the query, `kubelet` and `proxies` forward the request, `links` rewrites
+//! proxied responses, and `simulated` responds for nodes that have no kubelet. SPDY and WebSocket
+//! traffic is passed through as bytes: the kubelet translates protocols that its runtime does not
+//! support.
 //!
-//! Invariant: a connection has no time limit and is not counted against other requests; it ends
-//! with either side, or with this server.
+//! Invariant: a connection has no timeout and does not count toward the limits on other requests.
+//! It ends when either side closes it or this server stops.
 
 mod kubelet;
 mod links;
@@ -33,7 +35,7 @@ use crate::status::Status;
 
 const STOPPING: &str = "the API server is stopping";
 
-/// The answer to a request for a connection; none for any other request.
+/// Returns the future that handles a streaming request, or `None` for any other request.
 pub(crate) fn route<'a>(
     door: &'a Arc<ApiState>,
     ask: &'a RequestInfo,
@@ -43,19 +45,21 @@ pub(crate) fn route<'a>(
     Some(Box::pin(async move { request.answer(body).await }))
 }
 
-/// A request for a connection.
+/// A request for a streaming connection.
 struct StreamRequest<'a> {
     door: &'a Arc<ApiState>,
     ask: &'a RequestInfo,
     path: &'a ResourcePath,
-    /// Of a proxy, with scheme and port: `https:web:443`.
+    /// The name of the target object. For a proxy it may include a scheme and port:
+    /// `https:web:443`.
     name: &'a str,
-    /// Without the path behind `proxy`.
+    /// The subresource name, without the path that follows `proxy`.
     subresource: &'a str,
 }
 
 impl<'a> StreamRequest<'a> {
-    /// None for any other request, and for a method that the subresource does not take.
+    /// Recognizes a streaming request. Returns `None` for any other request, and for a method that
+    /// the subresource does not accept.
     fn of(door: &'a Arc<ApiState>, ask: &'a RequestInfo) -> Option<Self> {
         let Path::Resource(path) = &ask.attributes.path else { return None };
         let (name, subresource) = (path.name.as_deref()?, verbs::connects(path)?);
@@ -65,7 +69,7 @@ impl<'a> StreamRequest<'a> {
         is_served.then_some(Self { door, ask, path, name, subresource })
     }
 
-    /// The head of the answer, with the rest as its body.
+    /// Opens the connection and returns the response, whose body carries the stream.
     async fn answer(&self, body: &mut CallBody) -> Answer {
         let counted = self.door.metrics.connection_begins();
         let (context, shutdown) = (verbs::context(self.door, self.ask), self.door.shutdown.clone());
@@ -75,7 +79,7 @@ impl<'a> StreamRequest<'a> {
         warnings::warn(&mut answer, &context.warnings.all());
         let answer = answer::map_stream(answer, |chunks| {
             let chunks = chunks.take_until(shutdown.clone().cancelled_owned());
-            // A log that is cut short must not look whole.
+            // End with an error on shutdown, so that a truncated log does not look complete.
             let end = std::iter::once_with(move || shutdown.is_cancelled()).filter(|cut| *cut);
             chunks.chain(stream::iter(end.map(|_| Err(io::Error::other(STOPPING))))).boxed()
         });
@@ -102,12 +106,14 @@ impl<'a> StreamRequest<'a> {
         if self.subresource == "proxy" {
             return proxies::answer(self, &options, body).await;
         }
-        // A WebSocket begins with GET, but the right to read is no right to run a command.
+        // A WebSocket starts with GET, but permission to read must not imply permission to run a
+        // command.
         self.door.authorizers.check(&Action { verb: "create", ..self.ask.attributes.action() })?;
         kubelet::session(self, &options).await
     }
 
-    /// The newest state of a node, or of an object in the request's namespace. *Errors*: 404.
+    /// Returns the latest state of a node, or of an object in the request's namespace.
+    /// *Errors*: 404.
     async fn object(&self, plural: &str, name: &str) -> Result<Value, Status> {
         let registry = &self.door.registry;
         let row = registry.resource("", "v1", plural).ok_or_else(Status::no_such_path)?;

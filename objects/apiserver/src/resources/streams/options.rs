@@ -1,4 +1,5 @@
-//! The options of logs and connections: from the client's query, and into the kubelet's.
+//! Parses the options of log and streaming requests from the client's query, and builds the query
+//! for the kubelet.
 
 use jiff::Timestamp;
 use schema::Value;
@@ -12,11 +13,11 @@ use crate::rest::query::Query;
 use crate::status::{FieldErrors, FieldPath, Status, quoted};
 use crate::tables::read::{items, texts};
 
-/// The switches of `exec` and `attach`, as clients and as kubelets call them.
+/// The boolean options of `exec` and `attach`, as (client's name, kubelet's name).
 const SWITCHES: [(&str, &str); 4] =
     [("stdin", "input"), ("stdout", "output"), ("stderr", "error"), ("tty", "tty")];
 
-/// Which part of a log is wanted.
+/// The options that select which part of a log to return.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct LogOptions {
     pub(super) follow: bool,
@@ -29,7 +30,8 @@ pub(crate) struct LogOptions {
 }
 
 impl LogOptions {
-    /// *Errors*: 400 for what is no number or time, 422 for values that cannot be.
+    /// Parses the log options from a query. *Errors*: 400 for a malformed number or time, 422 for
+    /// an invalid value.
     pub(super) fn read(query: &Query, pod: &str) -> Result<Self, Status> {
         let mut errors = FieldErrors::new();
         let mut number = |name: &str, least: i64, rule: &str| {
@@ -65,7 +67,7 @@ impl LogOptions {
         Ok(options)
     }
 
-    /// The first second whose lines are wanted.
+    /// Returns the earliest time, in Unix seconds, of the log lines to return.
     pub(super) fn since(&self, now: Timestamp) -> i64 {
         let ago = self.since_seconds.map(|seconds| now.as_second().saturating_sub(seconds));
         ago.or(self.since_time.map(|time| time.seconds)).unwrap_or(i64::MIN)
@@ -88,7 +90,8 @@ impl LogOptions {
     }
 }
 
-/// The object that admission sees, such as a `PodExecOptions`. *Errors*: 400 for an invalid port.
+/// Builds the options object that admission sees, such as a `PodExecOptions`. *Errors*: 400 for an
+/// invalid port.
 pub(super) fn of_connection(request: &StreamRequest<'_>, kind: &str) -> Result<Value, Status> {
     let query = &request.ask.query;
     let mut options = json!({"apiVersion": "v1", "kind": kind});
@@ -118,12 +121,12 @@ pub(super) fn of_connection(request: &StreamRequest<'_>, kind: &str) -> Result<V
     Ok(options)
 }
 
-/// *Errors*: 400.
+/// Parses a port number. *Errors*: 400.
 pub(super) fn port(text: &str) -> Result<u16, Status> {
     text.parse().map_err(|_| Status::bad_request(format!("invalid port {}", quoted(text))))
 }
 
-/// The query for the kubelet: only what admission has seen.
+/// Builds the query for the kubelet, using only the options that passed admission.
 pub(super) fn kubelet_query(options: &Value) -> String {
     let mut query = Serializer::new(String::new());
     for word in texts(options, "command") {

@@ -1,7 +1,8 @@
-//! `proxy` of pods, services and nodes: any HTTP request, passed on to `[SCHEME:]NAME[:PORT]`.
+//! The `proxy` subresource of pods, services and nodes: forwards any HTTP request to
+//! `[SCHEME:]NAME[:PORT]`.
 //!
-//! Invariants: no loopback or link-local address is reached, and none that is invented; a service
-//! leads only to pods of its own namespace; a redirect is passed to the client, never followed.
+//! Invariants: the proxy never connects to a loopback, link-local or simulated address. A service
+//! leads only to pods in its own namespace. A redirect is passed to the client, never followed.
 
 use std::net::IpAddr;
 
@@ -19,7 +20,8 @@ use crate::rest::forward;
 use crate::status::{Status, quoted};
 use crate::tables::read::{integer, items, text};
 
-/// A pod does not decide which web pages may use this server.
+/// The CORS headers that are removed from proxied responses, so that a pod cannot decide which web
+/// pages may use this server.
 const CORS_HEADERS: [HeaderName; 4] = [
     header::ACCESS_CONTROL_ALLOW_CREDENTIALS,
     header::ACCESS_CONTROL_ALLOW_HEADERS,
@@ -27,7 +29,7 @@ const CORS_HEADERS: [HeaderName; 4] = [
     header::ACCESS_CONTROL_ALLOW_ORIGIN,
 ];
 
-/// Passes the request on, and the answer back.
+/// Forwards a proxy request to its backend and returns the backend's response.
 pub(super) async fn answer(
     request: &StreamRequest<'_>,
     options: &Value,
@@ -37,12 +39,13 @@ pub(super) async fn answer(
     let (backend, scheme, address) = locate(request).await?;
     let (prefix, path) = (prefix(request), text(options, "path"));
     let query = ask.uri.query().map(|query| format!("?{query}"));
-    // A query would let the right to read a node's pages start commands over a WebSocket.
+    // Drop the query from upgrades to a kubelet. Otherwise read access to a node's proxy could be
+    // used to run commands over a WebSocket.
     let query = query.filter(|_| ask.upgrade.is_none() || backend == Backend::Workload);
     let query = query.unwrap_or_default();
     if path.is_empty() && ask.upgrade.is_none() && matches!(ask.method, Method::GET | Method::HEAD)
     {
-        // Relative links of a first page need the slash.
+        // Redirect to add a trailing slash, which relative links on the root page need.
         let mut answer = answer::bare(StatusCode::MOVED_PERMANENTLY);
         answer::header(&mut answer, LOCATION, &format!("{prefix}/{query}"));
         return Ok(answer);
@@ -66,14 +69,14 @@ pub(super) async fn answer(
     Ok(LinkPrefix { prefix, hosts: [address, host.to_owned()] }.apply(answer))
 }
 
-/// The request's path up to `proxy`.
+/// Returns the request's path up to and including `proxy`.
 fn prefix(request: &StreamRequest<'_>) -> String {
     let StreamRequest { path, name, .. } = request;
     let namespaces = if path.in_namespace { "namespaces" } else { "" };
     clean_path(&format!("/api/v1/{namespaces}/{}/{}/{name}/proxy", path.namespace, path.resource))
 }
 
-/// A decoded path as it is sent: escaped, and without empty segments, `.` and `..`.
+/// Prepares a decoded path for sending: escapes it, and resolves empty, `.` and `..` segments.
 fn clean_path(path: &str) -> String {
     let mut clean = String::new();
     for segment in path.split('/').filter(|it| !matches!(*it, "" | ".")) {
@@ -96,7 +99,7 @@ fn clean_path(path: &str) -> String {
     clean
 }
 
-/// What the request names, with its scheme and its `host:port`.
+/// Resolves the request's target to a backend type, a scheme and a `host:port`.
 async fn locate(request: &StreamRequest<'_>) -> Result<(Backend, &'static str, String), Status> {
     let kind = request.path.resource.trim_end_matches('s');
     let (scheme, name, port) = match request.name.split(':').collect::<Vec<_>>()[..] {
@@ -166,7 +169,8 @@ async fn of_service(
     };
     let mut refusal = Status::unavailable(no_endpoints(name));
     for endpoint in registry.ready_endpoints(namespace, name, port).await {
-        // A user who may write slices can put any address into them.
+        // Verify the address against the pod, because a user who can write EndpointSlices can put
+        // any address in them.
         let Some(pod) = endpoint.pod(registry).await? else { continue };
         let is_own = text(&pod, "metadata.namespace") == namespace
             && items(&pod, "status.podIPs").iter().any(|it| it["ip"] == endpoint.host);
@@ -179,7 +183,7 @@ async fn of_service(
     Err(refusal)
 }
 
-/// An address of a host, all of whose addresses are allowed.
+/// Resolves a host name to one IP address, after checking that all its addresses are allowed.
 async fn resolve(host: &str) -> Result<String, Status> {
     let found = tokio::net::lookup_host((host, 0)).await;
     let found = found.map_err(|error| Status::bad_request(format!("lookup {host}: {error}")))?;

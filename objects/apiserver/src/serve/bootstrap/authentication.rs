@@ -1,7 +1,8 @@
-//! The ConfigMap from which extension servers learn whose certificates and headers to trust.
+//! Publishes the ConfigMap from which extension servers learn which client certificates and headers
+//! to trust.
 //!
-//! Invariant: a server adds what it needs and removes nothing but expired certificates, so that
-//! servers with different CAs can share a cluster while a CA is replaced.
+//! Invariant: a server adds its own entries and removes only expired certificates, so that servers
+//! with different CAs can share a cluster during a CA rotation.
 
 use credentials::certificate::validity;
 use credentials::pem;
@@ -16,7 +17,7 @@ use crate::status::Status;
 const NAMESPACE: &str = "kube-system";
 const NAME: &str = "extension-apiserver-authentication";
 
-/// *Errors*: it could not be written.
+/// Creates or updates the ConfigMap. *Errors*: the ConfigMap could not be written.
 pub(super) async fn publish(
     registry: &Registry,
     assumed: &ClusterAssumptions,
@@ -45,7 +46,8 @@ pub(super) async fn publish(
         Some(_) => return Ok(()),
     };
     match objects.write(write).await {
-        // An administrator made it immutable, say. That must not keep the server from being ready.
+        // For example, an administrator made the ConfigMap immutable. That must not keep the server
+        // from becoming ready.
         Err(status) if status.code == 422 => {
             tracing::warn!(
                 error = status.message,
@@ -57,7 +59,7 @@ pub(super) async fn publish(
     }
 }
 
-/// The value is a JSON list in a string.
+/// Adds the missing names to `value`, which is a JSON list encoded in a string.
 fn add_names(value: &mut Value, names: &[String]) {
     let known = serde_json::from_str(value.as_str().unwrap_or_default());
     let mut all: Vec<String> = known.unwrap_or_default();
@@ -79,6 +81,6 @@ fn add_certificates(value: &mut Value, added: &str) {
             merged += &text;
         }
     }
-    // Compat: a server without a client CA publishes no such entry.
+    // Compat: a server without a client CA omits this entry.
     *value = if merged.is_empty() { Value::Null } else { merged.into() };
 }

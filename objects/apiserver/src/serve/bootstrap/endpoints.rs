@@ -1,10 +1,11 @@
-//! Where the service `kubernetes` leads: to all API servers that live.
+//! Maintains the endpoints of the `kubernetes` Service, which list all live API servers.
 //!
-//! Each server keeps a key with its address that the store forgets after a while, and puts the
-//! addresses of all such keys into the endpoints. Compat: the keys are those of kube-apiserver's
-//! `lease` endpoint reconciler, so that both sorts of servers find each other.
+//! Each server renews a key with its address that expires after a TTL, and writes the addresses of
+//! all such keys into the endpoints. Compat: the keys are those of kube-apiserver's `lease`
+//! endpoint reconciler, so that Engram and kube-apiserver find each other.
 //!
-//! Invariant: a server that dies is forgotten, one that stops takes its address out.
+//! Invariant: the address of a crashed server expires, and a server that stops removes its own
+//! address.
 
 use std::net::Ipv4Addr;
 use std::sync::Arc;
@@ -19,12 +20,13 @@ use crate::status::{Reason, Status};
 use crate::storage::{PageRequest, Revision};
 
 const KEYS: &str = "/masterleases/";
-/// How long a server counts as alive after it said so.
+/// How long a server counts as alive after it renewed its key.
 ///
 /// *Source*: `DefaultEndpointReconcilerTTL`.
 const ALIVE: Duration = Duration::from_secs(15);
 
-/// Says that the server at this address lives, and lets the endpoints lead to all that do.
+/// Renews the key of the server at this address, and updates the endpoints to list all live
+/// servers.
 pub(crate) async fn announce(registry: &Registry, ip: Ipv4Addr, port: u16) -> Result<(), Status> {
     let (storage, key) = (registry.storage(), format!("{KEYS}{ip}"));
     let there = storage.get(&key).await.map_err(failed)?.stored;
@@ -36,12 +38,12 @@ pub(crate) async fn announce(registry: &Registry, ip: Ipv4Addr, port: u16) -> Re
     });
     let value = value.to_string().into_bytes().into();
     let revision = there.map_or(Revision::NONE, |there| there.revision);
-    // Where another process with this address was faster, the address is alive as well.
+    // A conflict is harmless: another process with the same address has just renewed the key.
     storage.replace(&key, revision, value, Some(ALIVE)).await.map_err(failed)?;
     lead(registry, port).await
 }
 
-/// Takes the address of a server that stops out of the endpoints.
+/// Removes the address of a stopping server from the endpoints.
 pub(crate) async fn withdraw(registry: &Registry, ip: Ipv4Addr, port: u16) -> Result<(), Status> {
     let (storage, key) = (registry.storage(), format!("{KEYS}{ip}"));
     let Some(there) = storage.get(&key).await.map_err(failed)?.stored else { return Ok(()) };
@@ -56,7 +58,7 @@ fn failed(error: crate::storage::StorageError) -> Status {
 async fn lead(registry: &Registry, port: u16) -> Result<(), Status> {
     let page = PageRequest { prefix: KEYS, start: None, limit: 0, revision: Revision::NONE };
     let living = registry.storage().page(page).await.map_err(failed)?;
-    // In the order of their keys, which is that of kube-apiserver.
+    // List the addresses in key order, as kube-apiserver does.
     let ips: Vec<&str> = living.items.iter().filter_map(|it| it.key.strip_prefix(KEYS)).collect();
     for wanted in endpoints(&ips, port) {
         write(registry, wanted).await?;
@@ -91,7 +93,7 @@ fn endpoints(ips: &[&str], port: u16) -> [BootstrapObject; 2] {
         "subsets": [{"addresses": addresses, "ports": ports}],
     });
     if ips.is_empty() {
-        // A subset without addresses is invalid, and so are its ports.
+        // A subset without addresses is invalid, and so are ports without endpoints.
         endpoints["subsets"] = Value::Null;
         slice["ports"] = Value::Null;
     }
@@ -101,7 +103,7 @@ fn endpoints(ips: &[&str], port: u16) -> [BootstrapObject; 2] {
     ]
 }
 
-/// Creates the object, or gives the one that is there the parts that are wanted.
+/// Creates the object, or updates the endpoints, ports and labels of the existing object.
 async fn write(registry: &Registry, wanted: BootstrapObject) -> Result<(), Status> {
     let Some(resource) = registry.resource(wanted.group, "v1", wanted.plural) else {
         return Ok(());

@@ -1,8 +1,8 @@
-//! Objects that clients expect to exist; the server creates missing ones at startup.
+//! Creates the system objects that clients expect to exist, if they are missing.
 //!
 //! Invariants: existing objects are not changed, except the endpoints of `kubernetes` and the data
-//! that extension servers read, so any number of servers may do this at the same time and
-//! repeatedly; a deleted object is soon created again.
+//! that extension servers read, so any number of servers may do this concurrently and repeatedly. A
+//! deleted object is soon recreated.
 
 mod authentication;
 pub(crate) mod endpoints;
@@ -23,19 +23,21 @@ use crate::registry::{CreateOptions, GetOptions, Input, Registry, RequestContext
 use crate::rest::StartupStep;
 use crate::status::{Reason, Status};
 
-/// How often it is looked whether everything is there, once it was; and before.
+/// The interval between checks of the system objects: `AGAIN` after a success, `SOON` after a
+/// failure.
 ///
-/// *Source*: `DefaultEndpointReconcilerInterval`, the shortest of kube-apiserver's times for these.
+/// *Source*: `DefaultEndpointReconcilerInterval`, the shortest of kube-apiserver's intervals for
+/// these objects.
 const AGAIN: Duration = Duration::from_secs(10);
 pub(super) const SOON: Duration = Duration::from_millis(100);
-/// How long a server that stops tries to take its address out of the endpoints.
+/// How long a stopping server tries to remove its address from the endpoints.
 const WITHDRAW: Duration = Duration::from_secs(2);
 
-/// What is assumed of the cluster's network and certificates.
+/// The network and certificate settings from which the system objects are built.
 #[derive(Debug, Clone)]
 pub(crate) struct ClusterAssumptions {
     pub(crate) service_cidr: String,
-    /// The first address of the range: that of the service `kubernetes`.
+    /// The cluster IP of the `kubernetes` Service: the first address of the service range.
     pub(crate) service_ip: String,
     /// The port of this server.
     pub(crate) port: u16,
@@ -45,7 +47,7 @@ pub(crate) struct ClusterAssumptions {
     pub(crate) request_headers: Option<RequestHeaders>,
 }
 
-/// Sees to it until the shutdown. The step is done when everything was there once.
+/// Maintains the system objects until shutdown. Marks `step` as done once all of them have existed.
 pub(crate) async fn keep(
     registry: Arc<Registry>,
     assumed: ClusterAssumptions,
@@ -86,7 +88,7 @@ pub(crate) async fn keep(
 }
 
 async fn ensure(registry: &Registry, assumed: &ClusterAssumptions) -> Result<(), Status> {
-    // Order: everything else lives in a namespace.
+    // Order: create the namespaces first, because other objects are created in them.
     let namespaces = namespaces().into_iter().map(|object| one(registry, object));
     futures::future::try_join_all(namespaces).await?;
     let others = objects(assumed).into_iter().chain([token_tracking(registry)]);
@@ -113,7 +115,8 @@ async fn one(registry: &Registry, wanted: BootstrapObject) -> Result<(), Status>
         object["metadata"].get(name).and_then(Value::as_str).unwrap_or_default().to_owned()
     };
     let context = context();
-    // What another server made a moment ago may not be cached yet: it exists already then.
+    // The cache may miss an object that another server just created; the create then fails with
+    // `AlreadyExists`.
     let cached = GetOptions { resource_version: "0".to_owned() };
     let mut target = Target {
         namespace: text("namespace"),
@@ -132,7 +135,7 @@ async fn one(registry: &Registry, wanted: BootstrapObject) -> Result<(), Status>
     let input = Input { value, ..Input::default() };
     match registry.create(&context, &target, input, &CreateOptions::default()).await {
         Ok(_) => Ok(()),
-        // Another server was faster.
+        // Another server created the object first.
         Err(status) if status.reason == Reason::AlreadyExists => Ok(()),
         Err(status) => Err(status),
     }
@@ -161,7 +164,8 @@ fn namespaces() -> Vec<BootstrapObject> {
     names.into_iter().map(namespace).collect()
 }
 
-/// Since which day the use of token Secrets is noted: their cleaner waits a whole period from then.
+/// Builds the ConfigMap that records the day since which the use of token Secrets is tracked. Their
+/// cleaner waits a full period from that day.
 fn token_tracking(registry: &Registry) -> BootstrapObject {
     let name = "kube-apiserver-legacy-service-account-token-tracking";
     let object = json!({

@@ -1,14 +1,15 @@
-//! The roles and bindings that Kubernetes begins with: made at the start when they are not there,
-//! and given what they lack.
+//! Reconciles Kubernetes' default roles and bindings at startup: creates missing objects and adds
+//! missing rules and subjects.
 //!
-//! Invariants: additions by users stay; an object marked with
-//! `rbac.authorization.kubernetes.io/autoupdate: "false"` is left alone; a binding to the wrong
-//! role is recreated. Any number of servers may do this at the same time.
+//! Invariants: additions by users are kept. An object marked with
+//! `rbac.authorization.kubernetes.io/autoupdate: "false"` is left alone. A binding to the wrong
+//! role is recreated. Any number of servers may do this concurrently.
 //!
-//! The accounts of the scheduler and the simulated nodes of `engram controllers` are bound to
-//! Kubernetes' roles for such programs, as it binds those of its controllers.
+//! The service accounts of the scheduler and the simulated nodes of `engram controllers` are bound
+//! to Kubernetes' roles for those components, as Kubernetes does for its controllers.
 //!
-//! Compat: done once at each start, as kube-apiserver does it; what is deleted stays so until then.
+//! Compat: this runs once per start, as in kube-apiserver, so a deleted object stays deleted until
+//! the next start.
 
 use std::sync::Arc;
 
@@ -22,7 +23,7 @@ use crate::status::{Reason, Status};
 use schema::{Value, roles, typed};
 use serde_json::json;
 
-/// Bindings: their names, accounts in `kube-system`, and the ClusterRoles that these get.
+/// Engram's own bindings, as (binding name, service account in `kube-system`, ClusterRole).
 const OWN_ACCOUNTS: [(&str, &str, &str); 3] = [
     ("engram-scheduler", "engram-scheduler", "system:kube-scheduler"),
     ("engram-scheduler-volumes", "engram-scheduler", "system:volume-scheduler"),
@@ -30,17 +31,18 @@ const OWN_ACCOUNTS: [(&str, &str, &str); 3] = [
 ];
 const AUTO_UPDATE: &str = "rbac.authorization.kubernetes.io/autoupdate";
 
-/// What has to be done with an object that is there.
+/// The action needed to reconcile an existing role or binding.
 #[derive(Debug, PartialEq)]
 enum RoleChange {
     Nothing,
-    /// It is written so.
+    /// Update the object to this value.
     Update(Value),
-    /// It is deleted, and made as it is meant.
+    /// Delete the object and recreate it from the default.
     Replace,
 }
 
-/// Tries until all are as they should be. The step is done then.
+/// Reconciles all default roles and bindings, retrying until it succeeds. Then marks `step` as
+/// done.
 pub(in crate::serve) async fn reconcile(registry: Arc<Registry>, step: Arc<StartupStep>) {
     loop {
         let own = OWN_ACCOUNTS.map(|(name, account, role)| binding(name, account, role));
@@ -78,7 +80,8 @@ async fn one(registry: &Registry, wanted: Value) -> Result<(), Status> {
     let (schema, type_id) = (Arc::clone(&resource.schema), resource.type_id);
     let target =
         Target { resource, namespace: text("namespace"), name: text("name"), subresource: None };
-    // What another server did a moment ago may not be cached yet: its write is a conflict then.
+    // The cache may miss a recent write by another server; this server's write then fails with a
+    // conflict and is retried.
     let cached = GetOptions { resource_version: "0".to_owned() };
     let there = match registry.get(&context(), &target, &cached).await {
         Ok(answer) => serde_json::from_slice(answer.body.bytes()).map_err(Status::internal)?,
@@ -131,7 +134,8 @@ fn change(there: &Value, wanted: &Value) -> RoleChange {
     if new == *there { RoleChange::Nothing } else { RoleChange::Update(new) }
 }
 
-/// A role gathers others if it is meant to, and by the selectors meant at least.
+/// Adds the default's missing aggregation selectors to a role, or removes the aggregation rule if
+/// the default has none.
 fn add_selectors(new: &mut Value, wanted: &Value) {
     const FIELD: &str = "aggregationRule";
     let selectors = wanted[FIELD]["clusterRoleSelectors"].as_array().cloned().unwrap_or_default();
@@ -142,7 +146,7 @@ fn add_selectors(new: &mut Value, wanted: &Value) {
     }
 }
 
-/// Adds what a map of an object does not have.
+/// Adds the missing entries of `wanted` to a map field of an object.
 fn add_members(object: &mut Value, field: &str, wanted: &Value) {
     let mut members = object.get(field).and_then(Value::as_object).cloned().unwrap_or_default();
     let count = members.len();
@@ -154,7 +158,7 @@ fn add_members(object: &mut Value, field: &str, wanted: &Value) {
     }
 }
 
-/// Adds what a list of an object does not have.
+/// Adds the missing items of `wanted` to a list field of an object.
 fn add_items(object: &mut Value, field: &str, wanted: impl IntoIterator<Item = Value>) {
     let there = object.get(field).and_then(Value::as_array).cloned().unwrap_or_default();
     let missing: Vec<Value> = wanted.into_iter().filter(|item| !there.contains(item)).collect();

@@ -1,9 +1,10 @@
-//! One call to a store: deadline, next endpoint, what an error means.
+//! Sends a call to the store: applies the deadline, fails over to the next endpoint and classifies
+//! errors.
 //!
-//! Invariants: reads are repeated until the deadline; a write is repeated only when it certainly
-//! was not applied.
+//! Invariants: reads are retried until the deadline; a write is retried only when it certainly was
+//! not applied.
 //!
-//! Must not know: what the messages say.
+//! Must not know: the contents of the messages.
 
 use std::error::Error as _;
 use std::time::Duration;
@@ -25,29 +26,29 @@ use super::endpoints::{Endpoints, GrpcService, PickedEndpoint};
 use super::monitor::EndpointState;
 use crate::storage::{Revision, StorageError, WriteCertainty};
 
-/// The pause before another try, once all endpoints were tried.
+/// The delay before the next attempt, once all endpoints have been tried.
 const PAUSE: Duration = Duration::from_millis(50);
-/// The least time between two warnings about a store that cannot be reached.
+/// The minimum interval between two warnings about an unreachable store.
 const WARNING_INTERVAL: Duration = Duration::from_secs(5);
-/// Values and pages may be large: etcd answers as much as it is asked for.
+/// The maximum size of a response. It is high because etcd returns as much data as was requested.
 const ANSWER_BYTES_MAX: usize = 1 << 30;
 
-/// The reason why a call or a watch left its endpoint.
+/// The error message of a call or watch that abandons an unresponsive endpoint.
 pub(super) const SILENT: &str = "the endpoint does not respond";
 
-/// An answer on its way.
+/// The future response of a gRPC call.
 type PendingAnswer<T> = BoxFuture<'static, Result<Response<T>, Status>>;
 
-/// What may be done about a call that failed.
+/// The kind of a call, which decides whether it may be retried after a failure.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum RetryClass {
-    /// It changes nothing.
+    /// The call changes nothing, so a retry is always safe.
     Read,
-    /// It does.
+    /// The call changes the store, so it is retried only if it certainly was not applied.
     Write,
 }
 
-/// The calls to a store.
+/// A client that sends calls to the store, with retries and failover.
 pub(super) struct Calls {
     endpoints: Endpoints,
     deadline: Duration,
@@ -85,7 +86,7 @@ impl Calls {
         self.call(RetryClass::Write, send).await
     }
 
-    /// Granting is repeated like a read: a lease too many expires by itself.
+    /// Grants a lease. The call is retried like a read, because a surplus lease simply expires.
     pub(super) async fn grant(
         &self,
         request: LeaseGrantRequest,
@@ -96,7 +97,7 @@ impl Calls {
         self.call(RetryClass::Read, send).await
     }
 
-    /// The endpoint to open a watch on, and the time it may take.
+    /// Returns the endpoint on which to open a watch, and the timeout for opening it.
     pub(super) fn pick(&self) -> (PickedEndpoint, Duration) {
         (self.endpoints.pick(), self.deadline)
     }
@@ -105,7 +106,8 @@ impl Calls {
         self.endpoints.failed(picked);
     }
 
-    /// Callers often give up before the last try, and would never learn of a rejected certificate.
+    /// Logs a rate-limited warning that the store is unreachable. Callers often give up before the
+    /// last attempt, and would otherwise never learn of a rejected certificate.
     fn warn(&self, reason: &str) {
         let (now, mut last) = (Instant::now(), self.last_warning.lock());
         if last.is_none_or(|last| now >= last + WARNING_INTERVAL) {
@@ -189,7 +191,7 @@ fn timed_out(nature: RetryClass) -> StorageError {
     StorageError::Unavailable { reason: "no answer in time".to_owned(), outcome }
 }
 
-/// What a watch's or a read's status means.
+/// Converts the gRPC status of a watch or read to a storage error.
 pub(super) fn read_error(status: &Status) -> StorageError {
     error(status, RetryClass::Read)
 }
@@ -202,7 +204,7 @@ fn error(status: &Status, nature: RetryClass) -> StorageError {
         Some(EtcdError::NoSpace) => return StorageError::NoSpace,
         Some(EtcdError::RequestTooLarge) => return StorageError::TooLarge { reason },
         Some(EtcdError::TooManyRequests) => return StorageError::Overloaded { reason },
-        // A learner rejects a request before it looks at it.
+        // A learner rejects a request before it processes it, so a retry is safe.
         Some(EtcdError::NotSupportedForLearner) => return StorageError::unavailable(reason),
         _ => {}
     }
@@ -212,7 +214,7 @@ fn error(status: &Status, nature: RetryClass) -> StorageError {
         RetryClass::Write => WriteCertainty::Unknown,
     };
     match status.code() {
-        // grpc-go refuses a message above its limit with this code.
+        // grpc-go rejects a message above its size limit with this code.
         Code::ResourceExhausted => StorageError::TooLarge { reason },
         Code::InvalidArgument
         | Code::FailedPrecondition
@@ -225,13 +227,14 @@ fn error(status: &Status, nature: RetryClass) -> StorageError {
     }
 }
 
-/// Whether the request cannot have reached a server: no connection could be made.
+/// Returns whether connecting failed, so that the request cannot have reached a server.
 fn was_not_sent(status: &Status) -> bool {
     std::iter::successors(status.source(), |error| (*error).source())
         .any(|error| error.downcast_ref::<tonic::ConnectError>().is_some())
 }
 
-/// The status' message followed by those of its causes: tonic's own is only "transport error".
+/// Returns the status message followed by the messages of its causes, because tonic's own is only
+/// "transport error".
 fn full_message(status: &Status) -> String {
     let mut words = status.message().to_owned();
     let causes = std::iter::successors(status.source(), |error| (*error).source());

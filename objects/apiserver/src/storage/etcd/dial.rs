@@ -26,17 +26,17 @@ use crate::calls::trust;
 /// How long connecting, and then the handshake, may take before the next endpoint is tried.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// The TLS towards a store. By default the CAs of the machine are trusted.
+/// The TLS settings for connections to a store. By default the system's CAs are trusted.
 #[derive(Debug, Clone, Default)]
 pub struct EtcdTls {
-    /// `None` if no file is named.
+    /// The client configuration, which is reloaded from the files. `None` if no file is configured.
     pub(crate) config: Option<Arc<Reloading<ClientConfig>>>,
 }
 
 impl EtcdTls {
-    /// Reads the CAs of the store's certificate, and the client certificate.
+    /// Reads the CAs that verify the store's certificate, and the client certificate.
     ///
-    /// *Errors*: a file is missing or invalid. An empty file never stands for the machine's CAs.
+    /// *Errors*: a file is missing or invalid. An empty file never falls back to the system's CAs.
     pub fn from_files(ca: Option<PathBuf>, client: Option<PairFiles>) -> Result<Self, FileError> {
         if ca.is_none() && client.is_none() {
             return Ok(Self::default());
@@ -49,7 +49,7 @@ impl EtcdTls {
         Ok(EtcdTls { config: Some(config) })
     }
 
-    /// Whether any file is named.
+    /// Returns whether any TLS file is configured.
     pub(super) fn has_files(&self) -> bool {
         self.config.is_some()
     }
@@ -94,10 +94,10 @@ pub(super) enum InvalidEndpoint {
 }
 
 impl StoreDialer {
-    /// The dialer of an endpoint, and the URI to call it with. That always says `http`: tonic would
-    /// add TLS of its own to `https`.
+    /// Parses an endpoint into its dialer and the URI for calls. The URI's scheme is always `http`,
+    /// because tonic would add its own TLS to `https`.
     ///
-    /// *Errors*: why the text is not an endpoint.
+    /// *Errors*: the reason why the text is not a valid endpoint.
     pub(super) fn parse(text: &str, tls: &EtcdTls) -> Result<(Self, Uri), InvalidEndpoint> {
         // Compat: without a scheme, etcd's client uses TLS if it has files for it.
         let implied = if tls.has_files() { "https" } else { "http" };

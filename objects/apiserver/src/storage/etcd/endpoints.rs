@@ -21,7 +21,7 @@ use super::dial::{EtcdTls, StoreDialer};
 use super::monitor::{self, EndpointState, ProbedEndpoint};
 use crate::storage::StorageError;
 
-/// A gRPC service: a channel to a server, or a server's services themselves.
+/// A gRPC service: either a channel to a remote server or the services of an in-process server.
 pub type GrpcService = BoxCloneSyncService<Request<Body>, Response<Body>, ServiceError>;
 
 /// A failure of a [`GrpcService`] itself, below gRPC.
@@ -30,20 +30,21 @@ pub type GrpcService = BoxCloneSyncService<Request<Body>, Response<Body>, Servic
 pub struct ServiceError(#[source] Box<dyn std::error::Error + Send + Sync>);
 
 impl ServiceError {
-    /// Wraps what went wrong.
+    /// Wraps the underlying transport error.
     pub fn new(error: impl Into<Box<dyn std::error::Error + Send + Sync>>) -> Self {
         ServiceError(error.into())
     }
 }
 
-/// How often a connection with open calls is asked whether it is still there, and how long it may
-/// take to answer: a store that was cut off without a word is given up after their sum. Without
-/// open calls it is not asked: etcd ends connections that ask without a reason.
+/// The interval and timeout of keepalive pings on a connection with open calls. A silently
+/// disconnected store is abandoned after their sum. Idle connections are not pinged, because etcd
+/// closes connections that ping without open calls.
 const KEEPALIVE_INTERVAL: Duration = Duration::from_secs(10);
 const KEEPALIVE_TIMEOUT: Duration = Duration::from_secs(5);
-/// How much may be under way on one stream. This bounds the memory, as in grpc-go.
+/// The maximum number of bytes in flight on one stream. This bounds the memory, as in grpc-go.
 const STREAM_WINDOW_BYTES: u32 = 2 << 20;
-/// h2 ends a connection whose small unread frames cost more than half of this window.
+/// The flow-control window of a connection. It is large because h2 closes a connection whose small
+/// unread frames cost more than half of this window.
 const CONNECTION_WINDOW_BYTES: u32 = 1 << 30;
 
 /// The endpoints, one of which is preferred until it fails.
@@ -155,7 +156,7 @@ fn connect(dialer: StoreDialer, uri: Uri) -> GrpcService {
         .keep_alive_timeout(KEEPALIVE_TIMEOUT)
         .initial_stream_window_size(STREAM_WINDOW_BYTES)
         .initial_connection_window_size(CONNECTION_WINDOW_BYTES)
-        // Late responses to cancelled calls must not end the connection.
+        // Late responses to cancelled calls must not close the connection.
         .http2_max_local_error_reset_streams(None)
         .connect_with_connector_lazy(connector);
     BoxCloneSyncService::new(channel.map_err(ServiceError::new))

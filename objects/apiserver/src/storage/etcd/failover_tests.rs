@@ -1,4 +1,4 @@
-//! Calls over endpoints that are slow, frozen or learners, on a paused clock.
+//! Tests failover between endpoints that are slow, frozen or learners, on a paused clock.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -50,7 +50,8 @@ fn service(delay: Duration, is_learner: bool, requests: Arc<AtomicUsize>) -> Grp
     }))
 }
 
-/// Returns the calls, and a function that returns how many calls each endpoint has received.
+/// Returns a client for mock endpoints, and a function that returns how many calls each endpoint
+/// has received.
 fn store(behaviours: &[Behaviour]) -> (Calls, impl Fn() -> Vec<usize> + use<>) {
     let counts: Vec<Arc<AtomicUsize>> = behaviours.iter().map(|_| Arc::default()).collect();
     let services = behaviours.iter().zip(&counts);

@@ -1,11 +1,11 @@
-//! Leases for objects that expire: one for many objects.
+//! Leases for objects that expire. Many objects share one lease.
 //!
-//! Invariant: an object lives at least as long as it asked for, and at most a little longer.
+//! Invariant: an object lives at least for its requested TTL, and at most a little longer.
 //!
 //! *Source*: kube-apiserver shares a lease for 60 s or a twentieth of the time to live, whichever
 //! is less, and for 1,000 objects.
 //!
-//! Must not know: what expires.
+//! Must not know: which objects expire.
 
 use std::collections::HashMap;
 use std::time::Duration;
@@ -21,7 +21,7 @@ use crate::storage::StorageError;
 const SHARED_SECONDS_MAX: u64 = 60;
 const SHARED_OBJECTS_MAX: u32 = 1000;
 
-/// The leases in use, by the time to live that was asked for.
+/// The leases in use, keyed by the requested TTL.
 #[derive(Default)]
 pub(super) struct LeasePool {
     granted: Mutex<HashMap<u64, SharedLease>>,
@@ -29,15 +29,16 @@ pub(super) struct LeasePool {
 
 struct SharedLease {
     id: i64,
-    /// Until when further objects may be put on it.
+    /// The time until which more objects may be attached to the lease.
     shared_until: Instant,
     objects: u32,
 }
 
 impl LeasePool {
-    /// A lease that lasts for `ttl` from now.
+    /// Returns a lease that lasts for at least `ttl` from now.
     ///
-    /// One caller grants and the others wait for it, or a burst of events would grant a lease each.
+    /// One caller grants the lease while the others wait. Otherwise each event of a burst would
+    /// grant its own lease.
     pub(super) async fn lease(&self, calls: &Calls, ttl: Duration) -> Result<i64, StorageError> {
         let seconds = ttl.as_secs().max(1);
         let mut granted = self.granted.lock().await;
@@ -52,7 +53,7 @@ impl LeasePool {
         let shared = (seconds / 20).min(SHARED_SECONDS_MAX);
         let ttl = i64::try_from(seconds + shared).unwrap_or(i64::MAX);
         let answer = calls.grant(LeaseGrantRequest { ttl, id: 0 }).await?;
-        // Counted from before the grant: the store's time began later.
+        // Count from before the grant request, because the store started the lease's clock later.
         let shared_until = now + Duration::from_secs(shared);
         granted.insert(seconds, SharedLease { id: answer.id, shared_until, objects: 1 });
         Ok(answer.id)
@@ -64,7 +65,8 @@ impl LeasePool {
     }
 }
 
-/// Whether a write failed because its lease does not exist, so that nothing was written.
+/// Returns whether a write failed because its lease does not exist. In that case nothing was
+/// written.
 pub(super) fn is_gone(error: &StorageError) -> bool {
     let gone = EtcdError::LeaseNotFound.message();
     matches!(error, StorageError::Refused { reason } if reason == gone)

@@ -1,6 +1,6 @@
-//! The storage's words as etcd's messages, and back; the prefix of the keys.
+//! Converts between the storage's types and etcd's messages, and applies the key prefix.
 //!
-//! Must not know: how messages travel.
+//! Must not know: how messages are transported.
 
 use bytes::Bytes;
 use proto::etcdserverpb::compare::{CompareResult, CompareTarget, TargetUnion};
@@ -17,7 +17,7 @@ use crate::storage::{
     WriteOutcome,
 };
 
-/// Puts keys under the prefix, and takes it away.
+/// Adds the storage prefix to the keys of requests and strips it from the keys of responses.
 #[derive(Debug, Clone)]
 pub(super) struct KeyPrefix {
     prefix: String,
@@ -43,7 +43,7 @@ impl KeyPrefix {
         RangeRequest { key: self.full(key), ..RangeRequest::default() }
     }
 
-    /// The cheapest linearizable read: of a key that does not exist.
+    /// Builds the cheapest linearizable read, which counts a key that does not exist.
     pub(super) fn revision(&self) -> RangeRequest {
         RangeRequest { count_only: true, ..self.get("/") }
     }
@@ -75,7 +75,8 @@ impl KeyPrefix {
         self.conditional(key, expected, request_op::Request::RequestDeleteRange(delete))
     }
 
-    /// Compat: a key that does not exist has the mod revision 0, which the same comparison finds.
+    /// Builds a transaction that runs `request` if the key has the expected mod revision. Compat: a
+    /// missing key has the mod revision 0, so the same comparison covers creation.
     fn conditional(
         &self,
         key: &str,
@@ -150,7 +151,7 @@ fn only_range(answer: TxnResponse) -> Option<RangeResponse> {
     }
 }
 
-/// Raises the record of compaction, if it is at the round that is known.
+/// Builds a transaction that advances the compaction record if it is still at the known round.
 pub(super) fn record(key: &'static str, known: CompactionRound) -> TxnRequest {
     let key = Bytes::from_static(key.as_bytes());
     let put = PutRequest {
@@ -173,7 +174,7 @@ pub(super) fn record(key: &'static str, known: CompactionRound) -> TxnRequest {
     }
 }
 
-/// What is known after [`record`].
+/// Derives the current compaction round from the response to [`record`].
 pub(super) fn round(answer: TxnResponse, known: CompactionRound) -> CompactionRound {
     let revision = Revision::of(answer.header.as_ref().map_or(0, |header| header.revision));
     if answer.succeeded {

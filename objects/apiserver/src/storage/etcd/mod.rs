@@ -1,12 +1,12 @@
 //! The storage over etcd's gRPC API: any etcd v3, remote or in this process.
 //!
-//! The way of a call: prefix the key → pick an endpoint → send with a deadline → map the answer or
-//! the error. A remote endpoint is a lazily connected channel; a store in this process is one boxed
-//! gRPC service, so both take the same path.
+//! The steps of a call: prefix the key → pick an endpoint → send with a deadline → map the response
+//! or the error. A remote endpoint is a lazily connected channel; a store in this process is one
+//! boxed gRPC service, so both take the same path.
 //!
-//! Invariants: a read is sent again, to the next endpoint, until its deadline; a write is sent
-//! again only when it certainly was not applied. With several endpoints, `monitor` finds those
-//! that calls and watches must avoid.
+//! Invariants: a read is retried on the next endpoint until its deadline; a write is retried only
+//! when it certainly was not applied. With several endpoints, `monitor` finds the endpoints that
+//! calls and watches must avoid.
 //!
 //! Must not know: how the store works, Kubernetes.
 
@@ -42,17 +42,17 @@ use super::{
     StorageWatch, WatchFrom, WriteOutcome,
 };
 
-/// How many keys are read at once without their values.
+/// The page size for reads that fetch only keys.
 const KEYS_PAGE: usize = 10_000;
 
-/// How a store is reached.
+/// The options for connecting to a store.
 #[derive(Debug, Clone)]
 pub struct EtcdOptions {
-    /// What all keys begin with: kube-apiserver's `--etcd-prefix`.
+    /// The prefix of all keys: kube-apiserver's `--etcd-prefix`.
     pub prefix: String,
-    /// The most time a call may take, all endpoints together.
+    /// The timeout of a call, including its retries on all endpoints.
     pub deadline: Duration,
-    /// The files for `https` endpoints.
+    /// The TLS files for `https` endpoints.
     pub tls: EtcdTls,
 }
 
@@ -78,15 +78,15 @@ struct StorageParts {
 }
 
 impl EtcdStorage {
-    /// Over remote endpoints: `http://host:port`, `https://host:port`, `host:port` or
-    /// `unix://path`. Nothing is connected yet.
+    /// Creates a storage for remote endpoints: `http://host:port`, `https://host:port`, `host:port`
+    /// or `unix://path`. It connects lazily.
     ///
     /// *Errors*: no endpoint, or an invalid one.
     pub fn remote(endpoints: &[String], options: EtcdOptions) -> Result<Self, StorageError> {
         Ok(Self::over(Endpoints::remote(endpoints, &options.tls)?, options))
     }
 
-    /// Over the services of a store in this process.
+    /// Creates a storage that calls the services of a store in this process.
     #[must_use]
     pub fn in_process(service: GrpcService, options: EtcdOptions) -> Self {
         Self::over(Endpoints::one(service), options)
@@ -109,8 +109,8 @@ impl StorageParts {
         Ok(self.keys.page(answer, asked))
     }
 
-    /// Sends a transaction; one whose lease is gone is sent again with a new one, since nothing
-    /// was written.
+    /// Sends a conditional write. If its lease no longer exists, nothing was written, so it is
+    /// retried once with a new lease.
     async fn write(
         &self,
         key: &str,

@@ -23,12 +23,14 @@ use super::endpoints::GrpcService;
 const PROBE_INTERVAL: Duration = Duration::from_millis(300);
 /// After this time, a probe is sent again.
 const PROBE_TIMEOUT: Duration = Duration::from_secs(10);
-/// *Units*: probes that another endpoint serves while one probe is pending; about a second.
+/// The threshold at which an endpoint counts as silent. *Units*: probes that another endpoint
+/// serves while one probe is pending; about a second.
 const SILENT_AFTER_PROBES: u64 = 4;
-/// *Units*: as above; about three seconds.
+/// The threshold at which an endpoint counts as dead. *Units*: probes that another endpoint serves
+/// while one probe is pending; about three seconds.
 const DEAD_AFTER_PROBES: u64 = 10;
 
-/// What the probes show of an endpoint, from best to worst.
+/// The health of an endpoint according to the probes, ordered from best to worst.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum EndpointState {
     /// The endpoint served its last probe, or has had none yet.
@@ -56,7 +58,8 @@ pub(super) async fn run(endpoints: Vec<ProbedEndpoint>) {
 }
 
 impl ProbedEndpoint {
-    /// `served` counts the successful probes of each endpoint.
+    /// Probes this endpoint in a loop and publishes its state. `served` counts the successful
+    /// probes of each endpoint.
     async fn monitor(&self, index: usize, served: &watch::Sender<Vec<u64>>) {
         loop {
             let serves = tokio::select! {
@@ -76,7 +79,8 @@ impl ProbedEndpoint {
         }
     }
 
-    /// Lowers the state as other endpoints serve probes. Never completes.
+    /// Marks this endpoint as silent, then dead, as other endpoints keep serving probes. Never
+    /// completes.
     async fn mark_when_outpaced(&self, mut served: watch::Receiver<Vec<u64>>) {
         let before = served.borrow_and_update().clone();
         while served.changed().await.is_ok() {
@@ -106,7 +110,8 @@ async fn probe(service: GrpcService) -> bool {
     let mut client = KvClient::new(service);
     match tokio::time::timeout(PROBE_TIMEOUT, client.range(request)).await {
         Ok(Ok(_)) => true,
-        // The store checks permissions after it has reached its quorum.
+        // A permission error counts as success, because the store checks permissions after it has
+        // reached its quorum.
         Ok(Err(status)) => status.code() == Code::PermissionDenied,
         Err(_) => false,
     }

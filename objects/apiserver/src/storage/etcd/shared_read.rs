@@ -1,4 +1,4 @@
-//! One read for many callers that ask at the same time.
+//! Shares one read among concurrent callers.
 //!
 //! Invariant: a caller gets the result of a read that began after the call did. It joins the next
 //! read, never a running one; otherwise the read would not be linearizable.
@@ -15,7 +15,7 @@ use crate::storage::{Revision, StorageError};
 
 type RevisionFuture = Shared<BoxFuture<'static, Result<Revision, StorageError>>>;
 
-/// Joins callers. The read that waits begins when the one under way has ended.
+/// Batches concurrent callers into one read, which starts when the running read has finished.
 #[derive(Default)]
 pub(super) struct SharedRead {
     state: Arc<Mutex<ReadState>>,
@@ -31,7 +31,7 @@ struct ReadState {
 struct StartFlag(std::sync::atomic::AtomicBool);
 
 impl SharedRead {
-    /// The answer of a read that begins from now on.
+    /// Returns the result of a read that starts after this call.
     pub(super) async fn read(
         &self,
         read: impl Future<Output = Result<Revision, StorageError>> + Send + 'static,

@@ -1,9 +1,9 @@
-//! One watch: a stream to an endpoint, its answers as batches.
+//! Opens a watch stream to an endpoint and converts its responses to batches of changes.
 //!
 //! Invariants: a stream carries one watch, so that a progress report is about that watch alone; the
 //! first error ends it, and an endpoint that falls silent is such an error.
 //!
-//! Must not know: what is done about an error; the cache opens the watch again.
+//! Must not know: how errors are handled; the cache reopens the watch.
 
 use futures::{FutureExt as _, Stream, StreamExt as _, stream};
 use proto::etcdserverpb::watch_request::RequestUnion;
@@ -25,8 +25,8 @@ use super::messages::KeyPrefix;
 use super::monitor::EndpointState;
 use crate::storage::{ChangeBatch, Revision, StorageError, StorageWatch, WatchFrom};
 
-/// Requests that wait to be sent: the creation, and one for progress. When it is full, a further
-/// request for progress is not needed.
+/// The capacity of the request queue: the create request and one progress request. When the queue
+/// is full, another progress request is not needed.
 const REQUESTS_MAX: usize = 2;
 const ANSWER_BYTES_MAX: usize = 1 << 30;
 const CLOSED: &str = "the watch was closed by the store";
@@ -72,7 +72,7 @@ pub(super) async fn open(
     Err(error)
 }
 
-/// Whether the server's progress reports for a watch are reliable.
+/// Returns whether the server's progress reports for a watch are reliable.
 ///
 /// *Source*: an etcd before 3.4.31 or 3.5.13 may report progress before it has sent the changes;
 /// kube-apiserver checks the version, too (`feature_support_checker.go`).
@@ -135,7 +135,8 @@ fn batches(
     })
 }
 
-/// An answer as a batch; none for the answer that the watch was created.
+/// Converts a watch response to a batch. Returns `None` for the response that confirms the watch's
+/// creation.
 fn batch(answer: WatchResponse, keys: &KeyPrefix) -> Option<Result<ChangeBatch, StorageError>> {
     if answer.canceled || answer.compact_revision != 0 {
         return Some(Err(canceled(&answer)));

@@ -3,13 +3,14 @@
 use std::fmt;
 use std::sync::Arc;
 
-/// Answers permission checks.
+/// Decides the authorization checks that expressions make.
 pub trait Authorizer: Send + Sync {
-    /// Decides. It is called while an expression is evaluated, at most twice for each evaluation.
+    /// Decides one authorization check. It is called while an expression is evaluated, at most
+    /// twice for each evaluation.
     fn decide(&self, question: &Question) -> Decision;
 }
 
-/// Who asks.
+/// The principal whose permissions are checked.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub enum Asker {
     /// The user of the request.
@@ -17,27 +18,27 @@ pub enum Asker {
     User,
     /// A service account.
     ServiceAccount {
-        /// Its namespace.
+        /// The namespace of the service account.
         namespace: String,
-        /// Its name.
+        /// The name of the service account.
         name: String,
     },
 }
 
-/// What is asked.
+/// The attributes of an authorization check.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Question {
-    /// For whom.
+    /// The principal whose permissions are checked.
     pub asker: Asker,
-    /// The verb.
+    /// The verb to check, such as `list`.
     pub verb: String,
-    /// The path where this is not about a resource.
+    /// The URL path, for a non-resource check.
     pub path: Option<String>,
-    /// The API group.
+    /// The API group of the resource.
     pub group: String,
-    /// The resource.
+    /// The resource to check, such as `pods`.
     pub resource: String,
-    /// Its part, empty for the resource itself.
+    /// The subresource; empty for the resource itself.
     pub subresource: String,
     /// The namespace, empty for all.
     pub namespace: String,
@@ -49,18 +50,18 @@ pub struct Question {
     pub label_selector: String,
 }
 
-/// The answer.
+/// The result of an authorization check.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Decision {
-    /// Whether it is allowed.
+    /// Whether the action is allowed.
     pub allowed: bool,
-    /// Why.
+    /// The authorizer's reason for the decision.
     pub reason: String,
-    /// What went wrong, if anything did.
+    /// The authorizer's error, if there was one.
     pub error: Option<String>,
 }
 
-/// How far a question has got.
+/// An authorization check that an expression is building, or has completed.
 #[derive(Clone)]
 #[doc(hidden)]
 pub struct Access {

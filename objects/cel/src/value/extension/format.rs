@@ -2,7 +2,7 @@
 
 use values::formats::Faults;
 
-/// A form by its name.
+/// A named string format, such as `dns1123Label`.
 #[derive(Clone, Copy, Debug)]
 #[doc(hidden)]
 pub struct NamedFormat(pub(crate) &'static FormatEntry);

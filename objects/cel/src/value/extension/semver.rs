@@ -2,7 +2,7 @@
 
 use std::cmp::Ordering;
 
-/// A version. The build metadata has no meaning when two are compared.
+/// A semantic version. Comparisons ignore the build metadata.
 #[derive(Clone, Debug)]
 #[doc(hidden)]
 pub struct SemanticVersion {
@@ -38,7 +38,8 @@ impl Ord for SemanticVersion {
     }
 }
 
-/// Numbers come before words, and by what they count.
+/// Compares two prerelease identifiers. Numeric identifiers compare by value and sort before
+/// alphanumeric ones.
 fn compare_parts(one: &str, other: &str) -> Ordering {
     match (one.parse::<u64>(), other.parse::<u64>()) {
         (Ok(one), Ok(other)) => one.cmp(&other),

@@ -23,9 +23,9 @@ impl Url {
     }
 }
 
-/// Takes a URL apart that has a scheme or starts with a slash.
+/// Parses a URL that has a scheme or starts with a slash.
 ///
-/// *Errors*: Go's words.
+/// *Errors*: Go's error message.
 pub(crate) fn parse(text: &str) -> Result<Url, String> {
     let fail = |why: String| format!("parse {}: {why}", quoted(text));
     if text.bytes().any(|byte| byte < b' ' || byte == 0x7f) {
@@ -41,7 +41,7 @@ pub(crate) fn parse(text: &str) -> Result<Url, String> {
         return Err(fail("invalid URI for request".to_owned()));
     }
     let (host, path) = match rest.strip_prefix("//") {
-        // `//host/path` without a scheme is a path for a request.
+        // Without a scheme, `//host/path` is parsed as a request path, not as a host.
         Some(authority) if !scheme.is_empty() => {
             authority.split_at(authority.find('/').unwrap_or(authority.len()))
         }
@@ -56,7 +56,7 @@ pub(crate) fn parse(text: &str) -> Result<Url, String> {
     Ok(Url { scheme, host, path, query, fragment: fragment.to_owned() })
 }
 
-/// The scheme in lower case, with what follows its colon.
+/// Returns the scheme in lower case, and the text after its colon.
 fn scheme(text: &str) -> Result<(String, &str), String> {
     for (at, character) in text.char_indices() {
         match character {
@@ -93,7 +93,7 @@ fn checked_host(host: &str) -> Result<(), String> {
     Ok(())
 }
 
-/// The path with everything escaped that must be; what is escaped already stays.
+/// Percent-encodes a path, keeping existing escapes.
 fn escaped_path(path: &str) -> Result<String, String> {
     let mut escaped = String::with_capacity(path.len());
     let bytes = path.as_bytes();

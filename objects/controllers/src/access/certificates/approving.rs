@@ -1,6 +1,7 @@
-//! Approves the certificates with which nodes are clients, if the requester may have one.
+//! Approves CertificateSigningRequests for kubelet client certificates, if the requester is
+//! authorized.
 //!
-//! Invariant: the API server is asked whether they may; a refusal leaves the request to a person.
+//! Invariant: a SubjectAccessReview decides. If it denies, the request is left for manual approval.
 
 use std::sync::Arc;
 
@@ -19,7 +20,7 @@ use serde_json::json;
 
 use super::{KUBELET_CLIENT, conditions, has, is_issued, kubelet, queued};
 
-/// Runs until shutdown.
+/// Runs the approving controller until shutdown.
 pub async fn run(context: Context) {
     let Some((requests, queue)) = queued(&context, is_undecided).await else { return };
     let it = Arc::new((context.client.clone(), requests));
@@ -65,7 +66,7 @@ async fn decide(client: &Client, request: &CertificateSigningRequest) -> Reconci
     Ok(None)
 }
 
-/// Whether the requester may have such a certificate without a person's consent.
+/// Returns whether the requester is authorized to have such a certificate approved automatically.
 async fn may(
     client: &Client,
     request: &CertificateSigningRequest,

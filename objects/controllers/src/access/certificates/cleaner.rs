@@ -14,14 +14,15 @@ use kube::api::DeleteParams;
 
 use super::{conditions, is_issued};
 
-/// How often they are looked at.
+/// The interval between two checks of all certificate requests.
 const PULSE: Duration = Duration::from_secs(3600);
-/// How long a settled request stays, for the requester to fetch the answer.
+/// How long an issued, denied or failed request is kept, so that the requester can fetch the
+/// result.
 const SETTLED: SignedDuration = SignedDuration::from_hours(1);
-/// How long a request stays while it waits for a decision or for its certificate.
+/// How long a request is kept while it waits for a decision or for its certificate.
 const WAITING: SignedDuration = SignedDuration::from_hours(24);
 
-/// Runs until shutdown.
+/// Runs the certificate request cleaner until shutdown.
 pub async fn run(context: Context) {
     let requests = context.informer::<CertificateSigningRequest>();
     if !all_synced!(context, requests) {

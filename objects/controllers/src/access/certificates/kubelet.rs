@@ -1,7 +1,7 @@
-//! What nodes may ask for.
+//! Validates the certificate requests of kubelets.
 //!
-//! Invariant: a node's certificate names the node and the group of nodes, and nothing else. Compat:
-//! the words of kube-controller-manager.
+//! Invariant: the subject of a node's certificate names only the node and the group of nodes.
+//! Compat: the error messages are kube-controller-manager's.
 
 use credentials::CertificateRequest;
 use credentials::request::AlternativeName;
@@ -9,7 +9,7 @@ use credentials::request::AlternativeName;
 const DIGITAL_SIGNATURE: &str = "digital signature";
 const KEY_ENCIPHERMENT: &str = "key encipherment";
 
-/// Whether a request is for the certificate with which a node is a client.
+/// Checks that a request is valid for a kubelet client certificate.
 pub(crate) fn check_client(request: &CertificateRequest, usages: &[String]) -> Result<(), String> {
     check_group(request)?;
     if let Some(name) = request.names.first() {
@@ -25,7 +25,7 @@ pub(crate) fn check_client(request: &CertificateRequest, usages: &[String]) -> R
     check_usages(usages, "client auth")
 }
 
-/// Whether a request is for the certificate that a node shows to its own clients.
+/// Checks that a request is valid for a kubelet serving certificate.
 pub(super) fn check_serving(request: &CertificateRequest, usages: &[String]) -> Result<(), String> {
     check_group(request)?;
     let has = |wanted: fn(&AlternativeName) -> bool| request.names.iter().any(wanted);
@@ -56,7 +56,8 @@ fn check_name(request: &CertificateRequest) -> Result<(), String> {
     Err("subject common name does not begin with system:node:".to_owned())
 }
 
-/// Keys of elliptic curves encipher nothing: that usage may be missing.
+/// Checks the requested usages. Key encipherment is optional, because elliptic-curve keys do not
+/// support it.
 fn check_usages(usages: &[String], purpose: &str) -> Result<(), String> {
     let known = [purpose, DIGITAL_SIGNATURE, KEY_ENCIPHERMENT];
     let has = |usage: &str| usages.iter().any(|one| one == usage);

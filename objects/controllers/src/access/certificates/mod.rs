@@ -1,4 +1,4 @@
-//! Certificates for clients and nodes: requests approved, signed and cleaned up.
+//! Controllers that approve, sign and clean up the certificate requests of clients and nodes.
 //!
 //! *Source*: the controllers of kube-controller-manager 1.37.
 
@@ -21,31 +21,31 @@ use k8s_openapi::api::certificates::v1::{
     CertificateSigningRequest, CertificateSigningRequestCondition,
 };
 
-/// The signer of certificates with which clients show who they are.
+/// The signer name for certificates with which clients authenticate to the API server.
 pub const CLIENT: &str = "kubernetes.io/kube-apiserver-client";
-/// The signer of those of nodes, as clients.
+/// The signer name for kubelet client certificates.
 pub const KUBELET_CLIENT: &str = "kubernetes.io/kube-apiserver-client-kubelet";
-/// The signer of those that nodes show to their own clients.
+/// The signer name for kubelet serving certificates.
 pub const KUBELET_SERVING: &str = "kubernetes.io/kubelet-serving";
 
-/// Who signs for which signer, and for how long at most.
+/// The certificate authority for each signer name, and the maximum lifetime of issued certificates.
 #[derive(Debug, Clone)]
 pub struct Signers {
-    /// The authorities, by the names of the signers.
+    /// The certificate authorities, keyed by signer name.
     pub authorities: BTreeMap<&'static str, Authority>,
-    /// The longest life of a certificate, in seconds.
+    /// The maximum lifetime of a certificate, in seconds.
     pub seconds_max: i64,
 }
 
 impl Default for Signers {
-    /// There is no signer.
+    /// Returns a configuration without any signer.
     fn default() -> Self {
         Signers { authorities: BTreeMap::new(), seconds_max: 365 * 24 * 3600 }
     }
 }
 
 impl Signers {
-    /// One authority for all signers.
+    /// Uses one certificate authority for all signer names.
     #[must_use]
     pub fn of(authority: &Authority) -> Self {
         let all = [CLIENT, KUBELET_CLIENT, KUBELET_SERVING];
@@ -54,9 +54,10 @@ impl Signers {
     }
 }
 
-/// All requests, and a queue with the names of those that something is to be done with.
+/// Returns the informer of certificate requests, and a queue that receives the names of the
+/// requests that match `is_wanted`.
 ///
-/// *Shape*: none when the controllers end before the requests are known.
+/// *Shape*: `None` if the controllers shut down before the informer has synced.
 async fn queued(
     context: &Context,
     is_wanted: fn(&CertificateSigningRequest) -> bool,

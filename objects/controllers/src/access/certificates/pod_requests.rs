@@ -1,4 +1,5 @@
-//! Deletes PodCertificateRequests after a while, answered or not: a kubelet asks again if it must.
+//! Deletes old PodCertificateRequests, whether or not they were issued. A kubelet creates a new
+//! request if it needs one.
 
 use controller_runtime::context::Context;
 use jiff::SignedDuration;
@@ -7,10 +8,10 @@ use kube::ResourceExt;
 
 use crate::access::expiry::delete_expired;
 
-/// *Source*: kube-controller-manager 1.37.
+/// How long a PodCertificateRequest is kept. *Source*: kube-controller-manager 1.37.
 const LIFETIME: SignedDuration = SignedDuration::from_mins(15);
 
-/// Runs until shutdown.
+/// Runs the PodCertificateRequest cleaner until shutdown.
 pub async fn run(context: Context) {
     let expiry = |it: &PodCertificateRequest| it.creation_timestamp()?.0.checked_add(LIFETIME).ok();
     delete_expired(context, "podcertificaterequest-cleaner", expiry).await;

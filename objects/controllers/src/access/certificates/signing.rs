@@ -1,6 +1,6 @@
-//! Signs approved requests.
+//! Signs approved CertificateSigningRequests.
 //!
-//! Invariants: a request without approval is never signed; a request that its signer refuses is
+//! Invariants: a request without approval is never signed; a request that its signer rejects is
 //! marked as failed, once.
 
 use std::sync::Arc;
@@ -20,10 +20,10 @@ use super::{
     CLIENT, KUBELET_CLIENT, KUBELET_SERVING, Signers, conditions, has, is_issued, kubelet, queued,
 };
 
-/// Nothing is signed for less, in seconds.
+/// The minimum lifetime of a certificate, in seconds.
 const SECONDS_MIN: i64 = 600;
 
-/// Runs until shutdown; does nothing without a signer.
+/// Runs the signing controller until shutdown. Does nothing without a signer.
 pub async fn run(context: Context, signers: Signers) {
     if signers.authorities.is_empty() {
         return;
@@ -57,8 +57,8 @@ fn is_waiting(request: &CertificateSigningRequest) -> bool {
         && !is_issued(request)
 }
 
-/// The new status of an approved request: a certificate, or the reason for the refusal. `None` if
-/// the request names a signer that this controller does not have.
+/// Returns the new status of an approved request: a certificate, or the reason for the rejection.
+/// Returns `None` if the request names a signer that this controller does not have.
 fn status(
     request: &CertificateSigningRequest,
     signers: &Signers,
@@ -96,7 +96,7 @@ fn status(
     Ok(Some(json!({"certificate": ByteString(pem.into_bytes())})))
 }
 
-/// Whether a signer signs such a request. *Errors*: why not.
+/// Checks that a request is valid for the signer. *Errors*: the reason why it is invalid.
 fn check(request: &CertificateRequest, usages: &[String], signer: &str) -> Result<(), String> {
     match signer {
         KUBELET_CLIENT => kubelet::check_client(request, usages),
@@ -127,7 +127,7 @@ async fn write(
     });
     let updated = api.update_fields(&request.name_any(), Some("status"), &fields).await;
     match ignore_not_found(updated) {
-        // The change that came first is seen, and the request looked at again.
+        // The conflicting change will trigger another reconciliation of the request.
         Err(error) if is_conflict(&error) => Ok(None),
         other => Ok(other.map(|_| None)?),
     }
@@ -137,7 +137,8 @@ async fn write(
 mod tests {
     use super::*;
 
-    /// `O=a,O=b CN=c names=d;10.0.0.1`
+    /// Builds a certificate request from its organizations, common name and subject alternative
+    /// names.
     fn request(groups: &[&str], name: &str, names: &[&str]) -> CertificateRequest {
         use credentials::request::AlternativeName;
         let names = names.iter().map(|name| match name.split_once(':') {

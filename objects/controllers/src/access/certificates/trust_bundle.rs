@@ -1,6 +1,6 @@
 //! Publishes the API server's certificate authority as a ClusterTrustBundle.
 //!
-//! Invariant: the signer's other bundles are deleted only after the present one exists.
+//! Invariant: the signer's other bundles are deleted only after the current bundle exists.
 
 use std::sync::Arc;
 
@@ -19,7 +19,7 @@ use kube::{Client, ResourceExt};
 
 const SIGNER: &str = "kubernetes.io/kube-apiserver-serving";
 
-/// Runs until shutdown.
+/// Runs the trust bundle publisher until shutdown.
 pub async fn run(context: Context, root_ca_pem: Option<String>) {
     let Some(pem) = root_ca_pem.as_deref().and_then(only_cas) else { return };
     let name = format!("{}:{:.24}", SIGNER.replace('/', ":"), sha256_hex(pem.as_bytes()));
@@ -42,7 +42,8 @@ pub async fn run(context: Context, root_ca_pem: Option<String>) {
     .await;
 }
 
-/// A bundle may hold only CAs, but clients may also be told to trust a serving certificate.
+/// Removes leaf certificates from PEM text. A bundle may hold only CAs, but the root CA file may
+/// also contain a serving certificate.
 fn only_cas(text: &str) -> Option<String> {
     let all = pem::certificates(text.as_bytes()).unwrap_or_default();
     let blocks = all.iter().map(|der| pem::encode("CERTIFICATE", der));

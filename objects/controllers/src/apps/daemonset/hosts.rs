@@ -1,7 +1,7 @@
-//! The nodes that each DaemonSet fits, so that a pass over a set reads no other nodes.
+//! Caches the nodes that each DaemonSet fits, so that reconciling a set reads no other nodes.
 //!
-//! Invariant: all nodes are read once for each generation of a set. After that, a node is added
-//! before its change queues the set.
+//! Invariant: all nodes are read once for each generation of a set. After that, a changed node is
+//! added to the cache before the set is queued.
 
 use std::collections::{BTreeSet, HashMap};
 use std::sync::Arc;
@@ -21,7 +21,7 @@ type SetVersion = (Option<String>, Option<i64>);
 pub(super) struct DaemonHosts(Mutex<HashMap<ObjectKey, (SetVersion, BTreeSet<String>)>>);
 
 impl DaemonHosts {
-    /// The nodes that the template fits, and those that have one of its pods.
+    /// Returns the nodes that the template fits, and the nodes that have one of the set's pods.
     pub(super) fn of(
         &self,
         template: &DaemonTemplate<'_>,

@@ -1,8 +1,8 @@
-//! DaemonSets: one pod on each node that the template fits.
+//! The DaemonSet controller, which runs one pod on each node that the template fits.
 //!
-//! Invariants: nothing is created or deleted until the cache shows the earlier creations and
+//! Invariants: no pod is created or deleted until the cache shows the earlier creations and
 //! deletions. The scheduler binds the pods; each has an affinity to its one node. A change of a
-//! node queues only those sets whose fit it changes.
+//! node queues only the sets whose fit it changes.
 
 mod hosts;
 mod plan;
@@ -36,10 +36,10 @@ use plan::DaemonLayout;
 use restarts::RestartDelays;
 use template::{DaemonTemplate, NodeFit, taints, target_node};
 
-/// The most pods that are created, and the most that are deleted, for one set at a time.
+/// The maximum number of pod creations, and of pod deletions, in one reconciliation of a set.
 const BURST: usize = 250;
 
-/// Runs until shutdown.
+/// Runs the DaemonSet controller until shutdown.
 pub async fn run(context: Context) {
     let own = workload::follow::<DaemonSet>(&context, "daemonset-controller");
     let queue = own.queue.clone();
@@ -105,7 +105,8 @@ impl DaemonSets {
         let collisions = status.collision_count.unwrap_or_default();
         let revisions = self.history.record(&*set, &set.spec.template, collisions).await?;
         status.collision_count = unless_zero(revisions.collisions).or(status.collision_count);
-        // Order: before the pods are read, so that they include everything that was expected.
+        // Order: check the expectations before reading the pods, so that the pods include every
+        // expected change.
         let may_act = self.own.expectations.met(key);
         let pods = claim_all(&self.own.client, &*set, &set.spec.selector, &self.pods).await?;
         let template = DaemonTemplate::new(&set, hash_of(&revisions.newest));
@@ -146,7 +147,8 @@ impl DaemonSets {
         created.map(|()| delays.into_iter().min())
     }
 
-    /// How much longer a finished pod stays. If it goes now, an event says why.
+    /// Returns how long to wait before replacing a finished pod. If it can be deleted now, records
+    /// an event and returns `None`.
     fn delay_replacement(&self, set: &DaemonSet, pod: &Pod) -> Option<Duration> {
         let node = target_node(pod).unwrap_or_default();
         let found = format!("daemon pod {} on node {node}", ObjectKey::of(pod));
@@ -163,7 +165,8 @@ impl DaemonSets {
         delay
     }
 
-    /// Revisions that pods still use count against the limit, but are kept.
+    /// Deletes old revisions beyond the history limit. Revisions that pods still use count against
+    /// the limit, but are kept.
     async fn shorten_history(
         &self,
         set: &DaemonSet,
@@ -188,7 +191,7 @@ impl DaemonSets {
     }
 }
 
-/// The label value of the pods of this revision.
+/// Returns the revision label value that the pods of this revision carry.
 fn hash_of(revision: &ControllerRevision) -> &str {
     match label(&revision.metadata, REVISION_LABEL) {
         "" => revision.metadata.name.as_deref().unwrap_or_default(),

@@ -1,7 +1,7 @@
-//! Decides which daemon pods to create and to delete, and counts the status.
+//! Decides which daemon pods to create and to delete, and computes the status.
 //!
-//! Invariants: without a surge a node gets its new pod only after the old one is gone, and an
-//! update leaves at most `maxUnavailable` nodes without an available pod. With a surge a ready pod
+//! Invariants: without a surge, a node gets its new pod only after the old one is gone, and an
+//! update leaves at most `maxUnavailable` nodes without an available pod. With a surge, a ready pod
 //! stays until its successor is available, on at most `maxSurge` nodes at a time.
 //!
 //! Must not know: the API.
@@ -20,7 +20,7 @@ use crate::apps::workload::{Availability, count, unless_zero};
 
 #[derive(Debug, Default)]
 pub(super) struct DaemonPlan<'a> {
-    /// The names of the nodes that get a pod.
+    /// The names of the nodes on which to create a pod.
     pub(super) create: Vec<&'a str>,
     pub(super) delete: Vec<Arc<Pod>>,
 }
@@ -31,13 +31,14 @@ pub(super) struct DaemonLayout<'a> {
     availability: Availability,
     /// The nodes that have a pod or should have one.
     hosts: BTreeMap<&'a str, DaemonHost<'a>>,
-    /// Pods that wait for a node which is gone. The pod collector deletes those that were bound.
+    /// Unscheduled pods whose target node no longer exists. The pod garbage collector deletes pods
+    /// that were already bound.
     homeless: Vec<Arc<Pod>>,
 }
 
 struct DaemonHost<'a> {
     fit: NodeFit,
-    /// Bound pods first, then by age.
+    /// The node's pods: bound pods first, then oldest first.
     pods: Vec<&'a Arc<Pod>>,
 }
 
@@ -81,7 +82,7 @@ impl<'a> DaemonLayout<'a> {
         Self { template, availability, hosts, homeless }
     }
 
-    /// Fills the nodes that lack a pod, and removes the pods that are too many.
+    /// Plans a pod for each node that lacks one, and the deletion of surplus pods.
     pub(super) fn upkeep(&self) -> DaemonPlan<'a> {
         let mut plan = DaemonPlan { create: Vec::new(), delete: self.homeless.clone() };
         let may_surge = self.surge(1) > 0;
@@ -92,7 +93,7 @@ impl<'a> DaemonLayout<'a> {
             }
             let active: Vec<_> =
                 host.staying().filter(|pod| pods::is_active(pod)).cloned().collect();
-            // A failed pod holds its place until its restart delay is over.
+            // A failed pod blocks its replacement until its restart delay is over.
             let is_vacant = host.pods.is_empty() || (may_surge && host.staying().next().is_none());
             if is_vacant && host.fit == NodeFit::Fit {
                 plan.create.push(name);
@@ -112,14 +113,14 @@ impl<'a> DaemonLayout<'a> {
         plan
     }
 
-    /// The pods that have ended on nodes where they should run.
+    /// Returns the pods that have terminated on nodes where they should be running.
     pub(super) fn finished(&self) -> Vec<Arc<Pod>> {
         let hosts = self.hosts.values().filter(|host| host.fit != NodeFit::Unfit);
         hosts.flat_map(DaemonHost::staying).filter(|pod| pods::is_finished(pod)).cloned().collect()
     }
 
-    /// The next step of a rolling update, once [`Self::upkeep`] has nothing to do. Outdated pods
-    /// that are unavailable are replaced whatever the limits say.
+    /// Plans the next step of a rolling update, once [`Self::upkeep`] has nothing to do. Outdated
+    /// pods that are unavailable are replaced regardless of the limits.
     pub(super) fn update(&self) -> DaemonPlan<'a> {
         let mut plan = DaemonPlan::default();
         let Some(rolling) = self.rolling() else { return plan };
@@ -155,7 +156,7 @@ impl<'a> DaemonLayout<'a> {
         plan
     }
 
-    /// Fills the counts of a status. The first pod of a node stands for that node.
+    /// Computes the counts of the status. Only the first pod on each node is counted.
     pub(super) fn status(&self, status: DaemonSetStatus) -> DaemonSetStatus {
         let firsts = || self.fit_hosts().filter_map(|host| host.pods.first());
         let desired = count(self.fit_hosts());
@@ -197,8 +198,9 @@ mod tests {
     use super::*;
     use crate::apps::workload::test_pod;
 
-    /// `states` has a word for each of the nodes a, b and c: its pods, joined by `+`, or `-`. Node
-    /// c has a taint with this effect. The result has `+NODE` and `-POD` for each step.
+    /// Returns the planned steps, as `+NODE` for a creation and `-POD` for a deletion. `states` has
+    /// one word for each of the nodes a, b and c: its pods joined by `+`, or `-` for none. Node c
+    /// has a taint with the given effect.
     fn steps(rolling: Value, effect: &str, states: &str) -> String {
         let set = json!({"spec": {"updateStrategy": {"rollingUpdate": rolling}}});
         let set = serde_json::from_value(set).unwrap();

@@ -1,5 +1,5 @@
-//! Slows down the replacement of failed daemon pods, so that a kubelet which rejects a pod is not
-//! sent a new one at full speed. A change of the set starts afresh.
+//! Backoff for replacing failed daemon pods, so that a kubelet that rejects a pod is not sent new
+//! pods in a hot loop. Changing the set resets the backoff.
 
 use std::collections::HashMap;
 use std::time::Duration;
@@ -12,7 +12,7 @@ use tokio::time::Instant;
 const DELAY_FIRST: Duration = Duration::from_secs(1);
 const DELAY_MAX: Duration = Duration::from_secs(15 * 60);
 
-/// The last replacement by set and node.
+/// The time and delay of the last pod replacement, for each DaemonSet and node.
 #[derive(Default)]
 pub(super) struct RestartDelays(Mutex<HashMap<ObjectKey, HashMap<String, LastRestart>>>);
 
@@ -23,7 +23,7 @@ struct LastRestart {
 }
 
 impl RestartDelays {
-    /// Records a replacement, or returns how much too early it is.
+    /// Records a pod replacement, or returns the remaining delay if it is too early.
     pub(super) fn try_restart(
         &self,
         set: &DaemonSet,

@@ -1,4 +1,4 @@
-//! The pods that a DaemonSet makes, and the nodes that they fit.
+//! Builds the pods of a DaemonSet, and decides which nodes they fit.
 
 use controller_runtime::objects::node_selector::selects_node;
 use controller_runtime::objects::ownership::controller_reference;
@@ -18,7 +18,7 @@ const GENERATION_ANNOTATION: &str = "deprecated.daemonset.template.generation";
 const GENERATION_LABEL: &str = "pod-template-generation";
 const NAME_FIELD: &str = "metadata.name";
 
-/// The taints below `node.kubernetes.io/` that every daemon tolerates.
+/// The taints under `node.kubernetes.io/` that every daemon pod tolerates.
 const NODE_TROUBLES: [(&str, &str); 6] = [
     ("not-ready", "NoExecute"),
     ("unreachable", "NoExecute"),
@@ -32,12 +32,13 @@ const NODE_TROUBLES: [(&str, &str); 6] = [
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum NodeFit {
     Fit,
-    /// A `NoSchedule` taint: a pod may stay, but none is created.
+    /// The node has an untolerated `NoSchedule` taint: an existing pod may stay, but none is
+    /// created.
     KeepOnly,
     Unfit,
 }
 
-/// A set's present template, with what the controller adds to it.
+/// A DaemonSet's current pod template, with the hash and tolerations that the controller adds.
 pub(super) struct DaemonTemplate<'a> {
     pub(super) set: &'a DaemonSet,
     hash: &'a str,
@@ -89,7 +90,7 @@ impl<'a> DaemonTemplate<'a> {
         }
     }
 
-    /// Whether the pod was made from this template.
+    /// Returns whether the pod was created from this template.
     pub(super) fn matches(&self, pod: &Pod) -> bool {
         label(&pod.metadata, REVISION_LABEL) == self.hash
             || self.generation() == Some(label(&pod.metadata, GENERATION_LABEL))
@@ -120,7 +121,7 @@ impl<'a> DaemonTemplate<'a> {
     }
 }
 
-/// The node that a daemon pod is on, or was made for.
+/// Returns the node that a daemon pod is bound to, or was created for.
 pub(super) fn target_node(pod: &Pod) -> Option<&str> {
     pods::node_name(pod).or_else(|| {
         let terms = &required_nodes(pod.spec.as_ref()?)?.node_selector_terms;

@@ -1,55 +1,58 @@
 //! The arithmetic of a rollout: how many replicas each ReplicaSet of a Deployment should have next.
 //!
-//! Invariants, for every input: no step takes away what is needed to keep `desired - unavailable`
-//! replicas available; no step raises the sum over `desired + surge`; when all wanted replicas are
-//! available, repeated steps end with all of them in the new set.
+//! Invariants, for every input: no step removes replicas that are needed to keep `desired -
+//! unavailable` available; no step raises the total above `desired + surge`; when all wanted
+//! replicas become available, repeated steps end with all of them in the new set.
 //!
-//! Must not know: objects, the API, time. Sets go in by number, sizes come out by number.
+//! Must not know: objects, the API, time. Inputs and outputs are plain replica counts.
 
 use k8s_openapi::api::apps::v1::DeploymentSpec;
 use k8s_openapi::apimachinery::pkg::util::intstr::IntOrString;
 
-/// How many replicas a Deployment wants, and how far it may stray on the way there.
+/// The desired replica count of a Deployment, and the surge and unavailability allowed during a
+/// rollout.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Budget {
-    /// `spec.replicas`.
+    /// The Deployment's `spec.replicas`.
     pub desired: i32,
-    /// How many more than desired there may be.
+    /// The maximum number of replicas above the desired count (`maxSurge`).
     pub surge: i32,
-    /// How many of the desired may be unavailable.
+    /// The maximum number of desired replicas that may be unavailable (`maxUnavailable`).
     pub unavailable: i32,
 }
 
-/// One ReplicaSet, as the arithmetic sees it.
+/// The replica counts of one ReplicaSet.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct Size {
-    /// `spec.replicas`.
+    /// The ReplicaSet's `spec.replicas`.
     pub wanted: i32,
-    /// `status.replicas`: more than wanted while the set has not acted yet.
+    /// The ReplicaSet's `status.replicas`. It exceeds `wanted` until a scale-down has taken effect.
     pub actual: i32,
-    /// `status.availableReplicas`.
+    /// The ReplicaSet's `status.availableReplicas`.
     pub available: i32,
-    /// Whether the status was written for the present `wanted`. Until then pods may run that it
-    /// does not count: those that the set was still creating when it was sized down.
+    /// Whether the status reflects the current `wanted`. Until it does, uncounted pods may exist,
+    /// which the set was still creating when it was scaled down.
     pub counted: bool,
-    /// The most replicas the Deployment was allowed when this set was last sized; 0 if not known.
+    /// The Deployment's maximum replica count when this set was last scaled; 0 if unknown.
     pub allowed_before: i32,
 }
 
 impl Size {
-    /// Available replicas that will stay: what is above `wanted` is as good as gone.
+    /// Returns the number of available replicas that will remain. Replicas above `wanted` are about
+    /// to be deleted.
     fn staying(self) -> i32 {
         self.available.min(self.wanted)
     }
 
-    /// The room that the set takes, or soon will.
+    /// Returns the number of replicas that the set has, or soon will have.
     fn occupied(self) -> i32 {
         self.wanted.max(self.actual)
     }
 }
 
 impl Budget {
-    /// The budget that a Deployment's spec gives; both numbers are 0 unless it rolls.
+    /// Computes the budget from a Deployment's spec. Surge and unavailability are 0 unless the
+    /// strategy is RollingUpdate.
     pub fn of(spec: &DeploymentSpec) -> Self {
         let desired = spec.replicas.unwrap_or(1);
         let strategy = spec.strategy.clone().unwrap_or_default();
@@ -59,23 +62,23 @@ impl Budget {
         let rolling = strategy.rolling_update.unwrap_or_default();
         let surge = resolve(rolling.max_surge.as_ref(), desired, true);
         let unavailable = resolve(rolling.max_unavailable.as_ref(), desired, false);
-        // Both may round to zero, and then nothing could ever move.
+        // Both limits may round to zero, which would block the rollout forever.
         let unavailable = if surge == 0 && unavailable == 0 { 1 } else { unavailable };
         Self { desired, surge, unavailable: unavailable.min(desired) }
     }
 
-    /// The most replicas there may be.
+    /// Returns the maximum total number of replicas.
     pub fn most(self) -> i32 {
         self.desired.saturating_add(self.surge)
     }
 
-    /// The fewest replicas that must stay available.
+    /// Returns the minimum number of replicas that must stay available.
     pub fn fewest(self) -> i32 {
         self.desired - self.unavailable
     }
 }
 
-/// A number, or a percentage of `desired`. What does not parse is 0.
+/// Resolves an absolute number or a percentage of `desired`. An invalid value counts as 0.
 pub(crate) fn resolve(value: Option<&IntOrString>, desired: i32, up: bool) -> i32 {
     let scaled = match value {
         None => return 0,
@@ -90,7 +93,8 @@ pub(crate) fn resolve(value: Option<&IntOrString>, desired: i32, up: bool) -> i3
     i32::try_from(hundredths).unwrap_or(i32::MAX)
 }
 
-/// The size that a new set begins with beside `old` ones: none while an old one is not counted.
+/// Returns the initial size of a new ReplicaSet. It is 0 while the status of any old set is out of
+/// date.
 pub fn first_size(budget: Budget, old: &[Size]) -> i32 {
     if !old.iter().all(|set| set.counted) {
         return 0;
@@ -99,13 +103,14 @@ pub fn first_size(budget: Budget, old: &[Size]) -> i32 {
     room.clamp(0, budget.desired)
 }
 
-/// The next step of a rolling update: the sizes of the new set and of the old ones (oldest first).
-/// Equal to what went in when there is nothing to do for now.
+/// Computes the next step of a rolling update: the sizes of the new set and of the old sets (oldest
+/// first). The sizes are unchanged if there is nothing to do yet.
 pub fn roll(budget: Budget, new: Size, old: &[Size]) -> (i32, Vec<i32>) {
     let stay: Vec<i32> = old.iter().map(|set| set.wanted).collect();
     let room = budget.most().saturating_sub(new.occupied().saturating_add(occupied(old))).max(0);
     let next = budget.desired.min(new.wanted.saturating_add(room));
-    // Order: what is added is seen to be unavailable before anything else is taken away.
+    // Order: scale up in a step of its own, so that the added replicas are seen as unavailable
+    // before any scale-down.
     if next != new.wanted {
         let counted = new.counted && old.iter().all(|set| set.counted);
         return (if counted { next } else { new.wanted }, stay);
@@ -113,11 +118,12 @@ pub fn roll(budget: Budget, new: Size, old: &[Size]) -> (i32, Vec<i32>) {
     (new.wanted, shrink(budget, new, old))
 }
 
-/// The sizes of the old sets after taking away what the new one does not need: first replicas that
-/// do not serve anyway, then those that can be spared.
+/// Returns the sizes of the old sets after scaling them down as far as the budget allows.
+/// Unavailable replicas are removed first, then surplus available replicas.
 fn shrink(budget: Budget, new: Size, old: &[Size]) -> Vec<i32> {
     let mut sizes: Vec<i32> = old.iter().map(|set| set.wanted).collect();
-    // Every old replica counts as serving here: one that does not yet may do so in a moment.
+    // Count every old replica as available here, because an unavailable one may become available at
+    // any moment.
     let surplus = i64::from(new.staying()) - i64::from(budget.fewest());
     let mut slack = wide_total(old.iter().map(|set| set.wanted)) + surplus;
     if slack <= 0 {
@@ -137,10 +143,9 @@ fn shrink(budget: Budget, new: Size, old: &[Size]) -> Vec<i32> {
     sizes
 }
 
-/// The sizes after `desired` changed in the middle of a rollout: every set grows or shrinks in
-/// proportion, and what rounding leaves over goes to the first. `sets` are in the order in which
-/// they are served: largest first, of equal ones the newest first when growing and the oldest first
-/// when shrinking.
+/// Returns the sizes after `desired` changed in the middle of a rollout. Every set is scaled
+/// proportionally, and the rounding remainder goes to the first set. `sets` must be sorted largest
+/// first, with ties newest first when growing and oldest first when shrinking.
 pub fn in_proportion(budget: Budget, replicas_now: i32, sets: &[Size]) -> Vec<i32> {
     let allowed = if budget.desired > 0 { budget.most() } else { 0 };
     let change = i64::from(allowed) - wide_total(sets.iter().map(|set| set.wanted));
@@ -158,7 +163,7 @@ pub fn in_proportion(budget: Budget, replicas_now: i32, sets: &[Size]) -> Vec<i3
     sizes
 }
 
-/// By how much one set changes when `allowed` is what all together may be.
+/// Returns the proportional change of one set's size when the total may be `allowed`.
 fn share(budget: Budget, allowed: i32, replicas_now: i32, set: Size) -> i32 {
     if budget.desired == 0 {
         return -set.wanted;
@@ -185,7 +190,7 @@ fn wide_total(counts: impl Iterator<Item = i32>) -> i64 {
     counts.map(i64::from).sum()
 }
 
-/// Returns the nearest count that the API allows.
+/// Clamps a count to the range that the API allows.
 fn narrow(count: i64) -> i32 {
     i32::try_from(count.max(0)).unwrap_or(i32::MAX)
 }

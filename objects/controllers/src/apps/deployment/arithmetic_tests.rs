@@ -1,4 +1,5 @@
-//! The promises of a rollout's arithmetic, over random Deployments and random orders of events.
+//! Tests the invariants of the rollout arithmetic, with random Deployments and random orders of
+//! events.
 
 use proptest::prelude::*;
 
@@ -60,7 +61,8 @@ fn nothing_is_added_while_a_set_may_have_pods_that_are_not_counted() {
 #[test]
 fn replicas_that_do_not_serve_go_first() {
     let budget = Budget { desired: 10, surge: 2, unavailable: 2 };
-    // Eight serve, four of them new; four of the old eight never came up.
+    // Eight replicas are available, four of them new. Four of the eight old replicas never became
+    // available.
     assert_eq!(roll(budget, size(4, 4), &[size(8, 4)]), (4, vec![4]));
     assert_eq!(roll(budget, size(4, 0), &[size(4, 0), size(4, 4)]), (4, vec![4, 4]));
 }
@@ -76,11 +78,12 @@ fn a_rollout_grows_and_shrinks_in_proportion() {
     assert_eq!(in_proportion(nothing, 12, &[before(8, 12), before(4, 12)]), [0, 0]);
 }
 
-/// A Deployment's world: what the sets want, and how many of their pods run and serve.
+/// A model of a Deployment: the desired size of each set, and how many of its pods exist and are
+/// available.
 #[derive(Debug, Clone)]
 struct RolloutWorld {
     budget: Budget,
-    /// The new set is the last.
+    /// The ReplicaSets, with the new set last.
     sets: Vec<Set>,
 }
 
@@ -89,22 +92,23 @@ struct Set {
     wanted: i32,
     serving: i32,
     idle: i32,
-    /// How many pods it had at its last report. Which of them serve is known at once here.
+    /// The pod count in the set's last status report. In this model, availability is known
+    /// immediately.
     reported: i32,
-    /// Whether it was not sized since.
+    /// Whether the set has not been scaled since its last status report.
     counted: bool,
 }
 
-/// One thing that happens next.
+/// One event in a simulated rollout.
 #[derive(Debug, Clone, Copy)]
 enum RolloutStep {
-    /// The Deployment is looked at.
+    /// The Deployment is reconciled.
     Roll,
-    /// A set brings its pods to what is wanted.
+    /// A ReplicaSet creates or deletes pods to reach its desired size.
     Act(usize),
-    /// A set reports its pods.
+    /// A ReplicaSet updates its status.
     Report(usize),
-    /// One idle pod of a set begins to serve.
+    /// One unavailable pod of a ReplicaSet becomes available.
     Serve(usize),
 }
 
@@ -140,7 +144,7 @@ impl RolloutWorld {
             RolloutStep::Serve(at) => {
                 let index = at % self.sets.len();
                 let set = &mut self.sets[index];
-                // One that its set is about to delete comes too late to count.
+                // A pod that its set is about to delete does not become available.
                 if set.idle > 0 && set.serving < set.wanted {
                     set.idle -= 1;
                     set.serving += 1;
@@ -189,7 +193,7 @@ fn worlds() -> impl Strategy<Value = RolloutWorld> {
     (1..30i32, 0..8i32, 0..8i32, sets).prop_map(|(desired, surge, unavailable, mut parts)| {
         let unavailable = if surge == 0 { unavailable.max(1) } else { unavailable };
         let budget = Budget { desired, surge, unavailable: unavailable.min(desired) };
-        // The old sets together are what was allowed before.
+        // The old sets together stay within the maximum replica count.
         let mut left = budget.most();
         let mut sets: Vec<Set> = Vec::new();
         for (wanted, percent) in parts.drain(..) {

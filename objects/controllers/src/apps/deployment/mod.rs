@@ -1,8 +1,10 @@
-//! Deployments: ReplicaSets for each version of a template, and the way from one to the next.
+//! The Deployment controller. It keeps one ReplicaSet for each version of the pod template, and
+//! rolls out from one to the next.
 //!
-//! Invariants: how many replicas a set gets is decided by [`arithmetic`] alone, on a state that
-//! shows all own writes ([`OwnWrites`]); every write names the resourceVersion it was decided on.
-//! Nothing is kept that cannot be read from the objects.
+//! Invariants: only [`arithmetic`] decides how many replicas a set gets, and only on a state that
+//! includes all of the controller's own writes ([`OwnWrites`]); every write carries the
+//! resourceVersion it was based on. The controller keeps no state that cannot be read from the
+//! objects.
 
 pub mod arithmetic;
 mod replicas;
@@ -34,10 +36,10 @@ use kube::{Client, Resource, ResourceExt};
 use crate::own_writes::OwnWrites;
 use crate::pod_control::claim::claim_all;
 
-/// A Deployment is looked at again at most this often while its sets change.
+/// The minimum interval between two reconciliations of a Deployment while its sets change.
 const PACE: Duration = Duration::from_millis(20);
 
-/// Runs until shutdown.
+/// Runs the Deployment controller until shutdown.
 pub async fn run(context: Context) {
     let controller = Arc::new(Deployments {
         clock: context.clock,
@@ -73,24 +75,26 @@ struct Deployments {
     deployments: Informer<Deployment>,
     sets: Informer<ReplicaSet>,
     pods: Informer<Pod>,
-    /// Writes to the Deployment itself, and to its ReplicaSets.
+    /// The controller's own writes: `own` tracks writes to Deployments, `written` writes to their
+    /// ReplicaSets.
     own: OwnWrites,
     written: OwnWrites,
     queue: Queue<ObjectKey>,
     clock: Clock,
 }
 
-/// A Deployment and what belongs to it, as one look finds it.
+/// A Deployment and its ReplicaSets, as one reconciliation sees them.
 struct View {
     key: ObjectKey,
     deployment: Arc<Deployment>,
-    /// All its ReplicaSets, the oldest first.
+    /// All ReplicaSets of the Deployment, oldest first.
     sets: Vec<Arc<ReplicaSet>>,
-    /// The place of the set with the present template.
+    /// The index in `sets` of the ReplicaSet with the current template.
     new: Option<usize>,
-    /// Conditions and the collision count as they are to be, however the look ends.
+    /// The status to write, including conditions and the collision count, even if the
+    /// reconciliation fails.
     status: DeploymentStatus,
-    /// The revision that the Deployment is to show, once it is known.
+    /// The revision number for the Deployment's annotation, once it is known.
     revision: Option<String>,
 }
 
@@ -112,7 +116,7 @@ impl View {
         arithmetic::Budget::of(&self.deployment.spec)
     }
 
-    /// Takes a set as the server returned it after a write.
+    /// Updates the view with a ReplicaSet that the server returned from a write.
     fn put(&mut self, set: ReplicaSet) {
         let known = self.sets.iter().position(|s| s.metadata.uid == set.metadata.uid);
         match known {
@@ -122,7 +126,7 @@ impl View {
     }
 }
 
-/// `spec.replicas` of a set.
+/// Returns the `spec.replicas` of a ReplicaSet.
 fn wanted(set: &ReplicaSet) -> i32 {
     set.spec.replicas.unwrap_or(1)
 }
@@ -170,7 +174,8 @@ impl Deployments {
         }
     }
 
-    /// A Deployment that is recreated waits for the last old pod to be gone.
+    /// Queues a Deployment with the Recreate strategy when one of its pods terminates, because it
+    /// waits for the last old pod to be gone.
     fn pod_changed(&self, change: &Change<Pod>) {
         let pod = match change {
             Change::Deleted(pod) => pod,
@@ -217,8 +222,8 @@ impl Deployments {
         result
     }
 
-    /// Writes what changed of the status, and the revision beside it: there it does not count as a
-    /// new generation.
+    /// Writes the status and the revision annotation if they changed. Writing the annotation
+    /// through the status subresource avoids a new generation.
     async fn write_status(&self, view: &View) -> Result<(), Error> {
         let meta = view.deployment.meta();
         let shown = meta.annotations.as_ref().and_then(|a| a.get(revision::REVISION));

@@ -1,5 +1,5 @@
-//! The writes to a Deployment's ReplicaSets: make the new one, keep its annotations, size them,
-//! delete the oldest.
+//! Writes to a Deployment's ReplicaSets: creates the new set, syncs its annotations, scales the
+//! sets and deletes the oldest.
 
 use std::sync::Arc;
 
@@ -21,7 +21,7 @@ use super::rollout::size;
 use super::status::{self, NewSetOutcome};
 use super::{Deployments, View, arithmetic, revision, wanted};
 
-/// Names are at most this long.
+/// The maximum length of a ReplicaSet's name.
 const NAME_MAX: usize = 253;
 
 impl Deployments {
@@ -29,7 +29,8 @@ impl Deployments {
         Api::namespaced(self.client.clone(), &view.key.namespace)
     }
 
-    /// Patches a set on the condition that it is as it was seen, and keeps the result.
+    /// Patches a ReplicaSet if it is unchanged since it was read, and stores the result in the
+    /// view.
     async fn patch_set(
         &self,
         view: &mut View,
@@ -45,8 +46,8 @@ impl Deployments {
         Ok(())
     }
 
-    /// The new set carries the Deployment's annotations, the newest number and its
-    /// `minReadySeconds`; the Deployment carries the number.
+    /// Syncs the new set with the Deployment's annotations, the newest revision number and
+    /// `minReadySeconds`. Also records the revision number for the Deployment.
     pub(super) async fn keep_new_set(&self, view: &mut View) -> Result<(), Error> {
         let Some(new) = view.new_set().cloned() else { return Ok(()) };
         let annotations = revision::annotations(&view.deployment, &new, next_revision(view));
@@ -65,7 +66,7 @@ impl Deployments {
             self.patch_set(view, &new, patch).await?;
         }
         let (deployment, name) = (view.deployment.clone(), new.name_any());
-        // A controller may have died between creating the set and noting that.
+        // A controller may have crashed between creating the set and recording that in the status.
         let is_first_use = !annotations.contains_key(revision::HISTORY);
         let outcome = if is_first_use && status::is_complete_for_another_set(&view.status, &name) {
             NewSetOutcome::Created(&name)
@@ -115,8 +116,9 @@ impl Deployments {
         }
     }
 
-    /// Either the set is ours and the cache does not show it yet, or two templates have one hash:
-    /// then the next try takes another.
+    /// Handles a name conflict on creation. Either the set belongs to this Deployment and the cache
+    /// does not show it yet, or two templates have the same hash, in which case the next attempt
+    /// uses another hash.
     async fn name_is_taken(&self, view: &mut View, set: &ReplicaSet) -> Result<(), Error> {
         let name = set.name_any();
         let found = self.api(view).get(&name).await?;
@@ -131,7 +133,7 @@ impl Deployments {
         Err(Error::Behind(name))
     }
 
-    /// Sizes a set if its size is another.
+    /// Scales a ReplicaSet if its size differs.
     pub(super) async fn set_size(
         &self,
         view: &mut View,
@@ -141,7 +143,8 @@ impl Deployments {
         if wanted(set) == to { Ok(()) } else { self.resize_one(view, set, to).await }
     }
 
-    /// Sizes a set and notes for what Deployment it was sized.
+    /// Scales a ReplicaSet, and annotates it with the Deployment's desired and maximum replica
+    /// counts.
     pub(super) async fn resize_one(
         &self,
         view: &mut View,
@@ -190,7 +193,7 @@ impl Deployments {
     }
 }
 
-/// Whether the set has no pods and is known to want none.
+/// Returns whether a ReplicaSet is scaled to zero and its up-to-date status shows no pods.
 fn is_idle(set: &ReplicaSet) -> bool {
     let size = size(set);
     size.wanted == 0 && size.actual == 0 && size.counted
@@ -212,7 +215,7 @@ fn min_ready_seconds(deployment: &Deployment) -> i32 {
     deployment.spec.min_ready_seconds.unwrap_or_default()
 }
 
-/// The set for the Deployment's present template, as it is to be created.
+/// Builds the ReplicaSet to create for the Deployment's current template.
 fn new_set(view: &View) -> ReplicaSet {
     let spec = view.deployment.spec.clone();
     let hash = revision::hash(&spec.template, view.status.collision_count);

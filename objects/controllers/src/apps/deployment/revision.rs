@@ -1,7 +1,7 @@
-//! Revisions: which ReplicaSet is the new one, what number it has, and what it is called.
+//! Deployment revisions: finds the new ReplicaSet, and computes its revision number and name hash.
 //!
-//! Invariants: a template has one ReplicaSet, whatever number of times it is rolled out: a rollback
-//! finds the old set again and gives it the next number. Numbers only grow.
+//! Invariants: a template has one ReplicaSet, however often it is rolled out: a rollback finds the
+//! old set again and gives it the next number. Revision numbers only grow.
 
 use std::cmp::Ordering;
 use std::sync::Arc;
@@ -16,7 +16,7 @@ pub(super) const REVISION: &str = "deployment.kubernetes.io/revision";
 pub(super) const HISTORY: &str = "deployment.kubernetes.io/revision-history";
 pub(super) const DESIRED: &str = "deployment.kubernetes.io/desired-replicas";
 pub(super) const MAX: &str = "deployment.kubernetes.io/max-replicas";
-/// Annotations of a Deployment that are its own and not its sets'.
+/// The annotations of a Deployment that are not copied to its ReplicaSets.
 const NOT_COPIED: [&str; 6] = [
     "kubectl.kubernetes.io/last-applied-configuration",
     "deprecated.deployment.rollback.to",
@@ -25,26 +25,26 @@ const NOT_COPIED: [&str; 6] = [
     DESIRED,
     MAX,
 ];
-/// The longest list of past numbers, in bytes.
+/// The maximum length of the revision history annotation, in bytes.
 const HISTORY_MAX: usize = 2000;
 
-/// The annotation's value.
+/// Returns the value of an annotation of a ReplicaSet.
 pub(super) fn annotation<'a>(set: &'a ReplicaSet, key: &str) -> Option<&'a str> {
     set.metadata.annotations.as_ref()?.get(key).map(String::as_str)
 }
 
-/// The set's number; 0 if it has none.
+/// Returns the revision number of a ReplicaSet; 0 if it has none.
 pub(super) fn revision(set: &ReplicaSet) -> i64 {
     annotation(set, REVISION).and_then(|r| r.parse().ok()).unwrap_or_default()
 }
 
-/// A number kept in an annotation.
+/// Parses a non-negative count from an annotation.
 pub(super) fn count(set: &ReplicaSet, key: &str) -> Option<i32> {
     annotation(set, key)?.parse().ok().filter(|n| *n >= 0)
 }
 
-/// The sets by age and the place of the one with the Deployment's template: of several, the oldest,
-/// so that all agree on one.
+/// Sorts the sets by age and returns the index of the set with the Deployment's template. If
+/// several match, the oldest wins, so that the choice is deterministic.
 pub(super) fn sort_and_find(
     deployment: &Deployment,
     sets: &mut [Arc<ReplicaSet>],
@@ -57,15 +57,15 @@ pub(super) fn sort_and_find(
     })
 }
 
-/// The order by age; of the same age, by name.
+/// Compares ReplicaSets by creation time, then by name.
 pub(super) fn older(a: &ReplicaSet, b: &ReplicaSet) -> Ordering {
     let (x, y) = (&a.metadata, &b.metadata);
     let by_age = x.creation_timestamp.as_ref().map(|t| t.0);
     by_age.cmp(&y.creation_timestamp.as_ref().map(|t| t.0)).then_with(|| x.name.cmp(&y.name))
 }
 
-/// The template as a value, without the hash and without what is empty: a server may or may not
-/// write empty maps and lists, and means the same.
+/// Returns the template as JSON, without the hash label and without empty fields. A server may or
+/// may not write empty maps and lists, with the same meaning.
 fn canonical(template: Option<&PodTemplateSpec>) -> Value {
     let mut value = serde_json::to_value(template).unwrap_or_default();
     if let Some(labels) = value.pointer_mut("/metadata/labels").and_then(Value::as_object_mut) {
@@ -79,7 +79,8 @@ fn prune(value: &mut Value) {
     match value {
         Value::Object(map) => {
             map.values_mut().for_each(prune);
-            // An empty selector selects everything, and a missing one does not.
+            // Keep empty selectors: an empty selector selects everything, and a missing one does
+            // not.
             map.retain(|key, v| {
                 !is_nothing(v) || key == "labelSelector" || key == "namespaceSelector"
             });
@@ -98,8 +99,8 @@ fn is_nothing(value: &Value) -> bool {
     }
 }
 
-/// The label value that distinguishes a Deployment's sets: a hash of the template and of the number
-/// of hash collisions. Eight letters and digits without vowels, so that it spells no words.
+/// Computes the label value that distinguishes a Deployment's sets: a hash of the template and of
+/// the collision count. It has nine letters and digits without vowels, so that it spells no words.
 pub(super) fn hash(template: &PodTemplateSpec, collisions: Option<i32>) -> String {
     const LETTERS: &[u8] = b"bcdfghjklmnpqrstvwxz2456789";
     let text = format!("{}{}", canonical(Some(template)), collisions.unwrap_or_default());
@@ -116,8 +117,8 @@ pub(super) fn hash(template: &PodTemplateSpec, collisions: Option<i32>) -> Strin
     word
 }
 
-/// The annotations that the new set should have: the Deployment's own, and the next number with the
-/// past ones if it is not the newest already.
+/// Returns the annotations that the new set should have: the Deployment's annotations and, unless
+/// the set is already the newest, the next revision number and the updated history.
 pub(super) fn annotations(deployment: &Deployment, set: &ReplicaSet, next: i64) -> Labels {
     let mut annotations = set.metadata.annotations.clone().unwrap_or_default();
     for (key, value) in deployment.metadata.annotations.iter().flatten() {
@@ -134,7 +135,7 @@ pub(super) fn annotations(deployment: &Deployment, set: &ReplicaSet, next: i64) 
     annotations
 }
 
-/// The list of past numbers with one more, the first dropped where it gets too long.
+/// Appends a revision number to the history, dropping the oldest entries if it gets too long.
 fn appended(history: &str, past: &str) -> String {
     let list = if history.is_empty() { past.to_owned() } else { format!("{history},{past}") };
     let mut kept = list.as_str();

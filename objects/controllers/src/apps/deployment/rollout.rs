@@ -1,8 +1,8 @@
-//! One look at a Deployment: what of paused, resized, rolling or recreated it is, and the next
-//! step.
+//! One reconciliation of a Deployment: determines whether it is paused, scaled, rolling or being
+//! recreated, and takes the next step.
 //!
-//! Order: a resize in the middle of a rollout goes before the rollout; a paused Deployment is
-//! resized and nothing else.
+//! Order: scaling in the middle of a rollout takes precedence over the rollout; a paused Deployment
+//! is only scaled.
 
 use std::sync::Arc;
 
@@ -25,7 +25,7 @@ pub(super) fn size(set: &ReplicaSet) -> Size {
     }
 }
 
-/// Whether the set's status was written for its present spec.
+/// Returns whether the ReplicaSet's status reflects its current spec.
 pub(super) fn is_counted(set: &ReplicaSet) -> bool {
     let seen = set.status.as_ref().and_then(|s| s.observed_generation);
     seen >= set.metadata.generation
@@ -87,7 +87,8 @@ impl Deployments {
         Ok(())
     }
 
-    /// First nothing of the old, then all of the new.
+    /// Runs the Recreate strategy: scales the old sets to zero, waits for their pods to stop, then
+    /// scales up the new set.
     async fn recreate(&self, view: &mut View) -> Result<(), Error> {
         let old = view.old_sets();
         let mut stopping = false;
@@ -107,7 +108,7 @@ impl Deployments {
         Ok(())
     }
 
-    /// Whether any pod of these sets may still run, also one on its way out.
+    /// Returns whether any pod of these sets may still be running, including terminating pods.
     fn still_runs(&self, sets: &[Arc<ReplicaSet>]) -> bool {
         sets.iter().any(|set| {
             let uid = set.metadata.uid.as_deref().unwrap_or_default();
@@ -117,7 +118,7 @@ impl Deployments {
         })
     }
 
-    /// Brings the sets to a new `spec.replicas` without moving from one to another.
+    /// Scales the sets to a new `spec.replicas` without advancing the rollout.
     async fn resize(&self, view: &mut View) -> Result<(), Error> {
         let desired = view.desired();
         let mut active: Vec<_> = view.sets.iter().filter(|s| wanted(s) > 0).cloned().collect();
@@ -153,14 +154,14 @@ impl Deployments {
     }
 }
 
-/// Whether `spec.replicas` changed since the sets were last sized.
+/// Returns whether `spec.replicas` changed since the sets were last scaled.
 fn is_resized(view: &View) -> bool {
     let active = view.sets.iter().filter(|set| wanted(set) > 0);
     let mut sized_for = active.filter_map(|set| revision::count(set, revision::DESIRED));
     sized_for.any(|desired| desired != view.desired())
 }
 
-/// Whether the new set alone is all that is desired.
+/// Returns whether the new set alone has all desired replicas available.
 fn is_saturated(new: &ReplicaSet, desired: i32) -> bool {
     wanted(new) == desired
         && revision::count(new, revision::DESIRED) == Some(desired)

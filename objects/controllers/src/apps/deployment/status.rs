@@ -20,7 +20,8 @@ const AVAILABLE_REASON: &str = "NewReplicaSetAvailable";
 const TIMED_OUT: &str = "ProgressDeadlineExceeded";
 const PAUSED: &str = "DeploymentPaused";
 
-/// The status as the server sends it, with the zeros that it leaves out, to be compared.
+/// Returns the status with the zero values that the server omits filled in, so that statuses can be
+/// compared.
 pub(super) fn filled(status: Option<&DeploymentStatus>) -> DeploymentStatus {
     let status = status.cloned().unwrap_or_default();
     DeploymentStatus {
@@ -34,7 +35,8 @@ pub(super) fn filled(status: Option<&DeploymentStatus>) -> DeploymentStatus {
     }
 }
 
-/// The numbers, and whether enough replicas are available. `before` carries the conditions.
+/// Computes the replica counts and the Available condition. The other conditions are taken from
+/// `before`.
 pub(super) fn counted(
     deployment: &Deployment,
     before: &DeploymentStatus,
@@ -76,7 +78,7 @@ fn status_of(set: &ReplicaSet, of: fn(&ReplicaSetStatus) -> i32) -> i32 {
     set.status.as_ref().map_or(0, of)
 }
 
-/// The number of terminating pods; `None` if the controller of any set does not report it.
+/// Returns the number of terminating pods; `None` if the controller of any set does not report it.
 fn terminating(sets: &[Arc<ReplicaSet>]) -> Option<i32> {
     let of = |set: &Arc<ReplicaSet>| {
         let status = set.status.clone().unwrap_or_default();
@@ -86,7 +88,7 @@ fn terminating(sets: &[Arc<ReplicaSet>]) -> Option<i32> {
     sets.iter().try_fold(0_i32, |sum, set| Some(sum.saturating_add(of(set)?)))
 }
 
-/// Brings the Progressing condition up to date with how the rollout goes.
+/// Updates the Progressing condition according to the state of the rollout.
 pub(super) fn progress(
     deployment: &Deployment,
     status: &mut DeploymentStatus,
@@ -112,7 +114,8 @@ pub(super) fn progress(
         set(status, condition(PROGRESSING, "True", AVAILABLE_REASON, message, now));
     } else if has_progressed(&before, status) {
         let message = format!("{what} is progressing.");
-        // Removed first: progress moves the update time though reason and status stay.
+        // Remove the condition first, because progress must refresh the update time even though
+        // reason and status stay the same.
         remove(status, PROGRESSING);
         let mut progressing = condition(PROGRESSING, "True", "ReplicaSetUpdated", message, now);
         if let Some(current) = current.filter(|c| c.status.as_deref() == Some("True")) {
@@ -125,7 +128,8 @@ pub(super) fn progress(
     }
 }
 
-/// Shows the first failure of a set to create or delete pods, the new set's first.
+/// Copies the first ReplicaFailure condition of the ReplicaSets to the Deployment, preferring the
+/// new set's.
 pub(super) fn failures(
     status: &mut DeploymentStatus,
     new: Option<&ReplicaSet>,
@@ -152,7 +156,7 @@ pub(super) fn failures(
     );
 }
 
-/// Notes in the Progressing condition that the rollout was paused or goes on.
+/// Records in the Progressing condition that the rollout was paused or resumed.
 pub(super) fn paused(deployment: &Deployment, status: &mut DeploymentStatus, now: Timestamp) {
     if deadline(deployment).is_none() {
         return;
@@ -170,7 +174,8 @@ pub(super) fn paused(deployment: &Deployment, status: &mut DeploymentStatus, now
     set(status, condition(PROGRESSING, "Unknown", reason, message.into(), now));
 }
 
-/// Notes what was learned of the new set, unless the Deployment has no deadline.
+/// Records in the Progressing condition whether the new set was found or created, unless the
+/// Deployment has no progress deadline.
 pub(super) fn note(
     deployment: &Deployment,
     status: &mut DeploymentStatus,
@@ -193,25 +198,26 @@ pub(super) fn note(
     set(status, condition(PROGRESSING, word, reason, message, now));
 }
 
-/// Whether the Progressing condition still reports the finished rollout of another set.
+/// Returns whether the Progressing condition still reports the finished rollout of another set.
 pub(super) fn is_complete_for_another_set(status: &DeploymentStatus, name: &str) -> bool {
     find(status, PROGRESSING).filter(|it| reason(it) == AVAILABLE_REASON).is_some_and(|it| {
         it.message.as_ref().is_some_and(|message| !message.contains(&format!("{name:?}")))
     })
 }
 
-/// Whether the new set was found or created.
+/// The outcome of finding or creating the new ReplicaSet.
 #[derive(Debug)]
 pub(super) enum NewSetOutcome<'a> {
-    /// It was there.
+    /// The ReplicaSet with this name already existed.
     Found(&'a str),
-    /// It was made.
+    /// The ReplicaSet with this name was created.
     Created(&'a str),
-    /// It could not be made.
+    /// Creating the ReplicaSet failed with this message.
     Failed(&'a str),
 }
 
-/// When the Deployment must be looked at again because its deadline passes.
+/// Returns the delay after which the Deployment must be reconciled again to check its progress
+/// deadline.
 pub(super) fn next_look(
     deployment: &Deployment,
     status: &DeploymentStatus,
@@ -223,11 +229,11 @@ pub(super) fn next_look(
         return None;
     }
     let left = saturating_add(current.last_update_time.as_ref()?.0, deadline).duration_since(now);
-    // A second more: stored times are whole seconds.
+    // Add one second, because stored times are truncated to whole seconds.
     Some(left.max(SignedDuration::ZERO).unsigned_abs() + Duration::from_secs(1))
 }
 
-/// Whether all replicas are of the new template and available.
+/// Returns whether all replicas have the new template and are available.
 pub(super) fn is_complete(deployment: &Deployment, status: &DeploymentStatus) -> bool {
     let desired = Some(deployment.spec.replicas.unwrap_or(1));
     status.updated_replicas == desired
@@ -254,7 +260,7 @@ fn has_timed_out(current: &DeploymentCondition, deadline: SignedDuration, now: T
     }
 }
 
-/// How long a rollout may stand still; none means for ever.
+/// Returns how long a rollout may go without progress; `None` if there is no limit.
 fn deadline(deployment: &Deployment) -> Option<SignedDuration> {
     let seconds = deployment.spec.progress_deadline_seconds?;
     (seconds != i32::MAX).then(|| SignedDuration::from_secs(i64::from(seconds)))
@@ -274,7 +280,8 @@ fn remove(status: &mut DeploymentStatus, type_: &str) {
     }
 }
 
-/// Sets the condition; one of the same status and reason stays as it is, with its times.
+/// Sets a condition. An existing condition with the same status and reason is kept, with its
+/// timestamps.
 fn set(status: &mut DeploymentStatus, mut new: DeploymentCondition) {
     let type_ = new.type_.clone().unwrap_or_default();
     if let Some(current) = find(status, &type_) {
@@ -339,7 +346,7 @@ mod tests {
             "lastUpdateTime": at.to_string(), "lastTransitionTime": at.to_string()}]})
     }
 
-    /// Reason and message of a condition after one look at `now`.
+    /// Returns the reason and message of a condition after one status update at `now`.
     fn look(
         deployment: &Deployment,
         new: &Arc<ReplicaSet>,

@@ -13,11 +13,11 @@ use k8s_openapi::api::core::v1::{
 use super::status::filled;
 use crate::apps::workload::Workload;
 
-/// A kind that asks for a number of equal pods.
+/// A kind that specifies a number of identical pods.
 pub(super) trait ReplicaKind: Workload {
     fn as_replica_set(&self) -> Cow<'_, ReplicaSet>;
 
-    /// A copy with this status; none if the object has that status already.
+    /// Returns a copy with this status; `None` if the object already has that status.
     fn with_status(&self, status: ReplicaSetStatus) -> Option<Self>;
 }
 

@@ -1,9 +1,10 @@
-//! ReplicaSets and ReplicationControllers: as many pods by a template as are asked for.
+//! The controller for ReplicaSets and ReplicationControllers, which keeps the desired number of
+//! pods running.
 //!
-//! Invariants: while own creations or deletions have not been seen no
-//! more are done, so that a slow cache never doubles a pod or deletes one too many; nor does
-//! `observedGeneration` advance, as the status does not count all pods yet. Finished pods and pods
-//! on their way out do not count.
+//! Invariants: until the cache shows the controller's earlier creations and deletions, it makes no
+//! more, so that a slow cache never causes an extra pod or an extra deletion. `observedGeneration`
+//! does not advance either, because the status does not count all pods yet. Finished and
+//! terminating pods are not counted.
 
 mod kinds;
 mod ranking;
@@ -31,7 +32,7 @@ use crate::pod_control::claim::claim_all;
 use crate::pod_control::{CreationRate, OwnedPods};
 use kinds::ReplicaKind;
 
-/// The most pods created or deleted for one ReplicaSet in one go.
+/// The maximum number of pods created or deleted in one reconciliation of a ReplicaSet.
 const BURST: usize = 500;
 
 /// Runs the controller of ReplicaSets until shutdown.
@@ -124,8 +125,8 @@ impl<K: ReplicaKind> ReplicaSets<K> {
         }
     }
 
-    /// The pods of all ReplicaSets of the same owner: a pod is better taken from a node that has
-    /// several of them, whichever set made them.
+    /// Returns the pods of all ReplicaSets with the same owner. A scale-down prefers to delete pods
+    /// from nodes that run several of these pods.
     fn related(&self, set: &ReplicaSet) -> Vec<Arc<Pod>> {
         let uid = set.metadata.uid.clone().unwrap_or_default();
         let uids: Vec<_> = match controller_of(&set.metadata) {

@@ -1,9 +1,9 @@
-//! Which pods go first when there are too many.
+//! Chooses which pods to delete first when a ReplicaSet has too many.
 //!
-//! Compat: the order of Kubernetes: without a node, pending, not ready, cheaper by annotation, on a
-//! node with more of its kin, ready for a shorter time, restarted more often, younger. Times are
-//! compared by the magnitude of their age, so that pods of about the same age go in no special
-//! order.
+//! Compat: the order is that of Kubernetes: unscheduled, pending, not ready, lower deletion cost
+//! annotation, on a node with more related pods, ready for a shorter time, restarted more often,
+//! younger. Ages are compared on a logarithmic scale, so pods of about the same age are deleted in
+//! no particular order.
 
 use std::cmp::{Ordering, Reverse};
 use std::collections::HashMap;
@@ -15,8 +15,8 @@ use k8s_openapi::api::core::v1::Pod;
 
 const DELETION_COST: &str = "controller.kubernetes.io/pod-deletion-cost";
 
-/// The `count` pods of `active` to delete; `related` are all pods that count for the crowding of
-/// nodes.
+/// Returns the `count` pods of `active` to delete. The pods in `related` are counted per node to
+/// find the most crowded nodes.
 pub(super) fn victims(
     active: &[Arc<Pod>],
     related: &[Arc<Pod>],
@@ -33,7 +33,8 @@ pub(super) fn victims(
     ranked.into_iter().take(count).map(|(_, pod)| pod).collect()
 }
 
-/// Smaller goes first; the order of the fields is the order of the rules.
+/// The sort key of a pod for deletion. Pods with a smaller rank are deleted first, and the fields
+/// are compared in declaration order.
 #[derive(Debug, PartialEq, Eq, PartialOrd, Ord)]
 struct Rank {
     has_node: bool,
@@ -87,7 +88,8 @@ fn sidecar_restarts(pod: &Pod) -> i32 {
     pods::sidecar_statuses(pod).map(|it| it.restart_count).max().unwrap_or_default()
 }
 
-/// The magnitude of an age: how often it doubles a nanosecond; 0 for what lies in the future.
+/// Returns the age on a logarithmic scale: 1 plus the base-2 logarithm of its nanoseconds, or 0 if
+/// `since` is not in the past.
 fn magnitude(now: Timestamp, since: Timestamp) -> u32 {
     match now.cmp(&since) {
         Ordering::Greater => 1 + (now.as_nanosecond() - since.as_nanosecond()).ilog2(),

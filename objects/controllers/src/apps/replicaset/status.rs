@@ -13,7 +13,8 @@ use crate::apps::workload::Availability;
 
 const REPLICA_FAILURE: &str = "ReplicaFailure";
 
-/// The status that the set should show. `failure` is why pods could not be created or deleted.
+/// Computes the status of the ReplicaSet. `failure` is the error message if pods could not be
+/// created or deleted.
 pub(super) fn of(
     set: &ReplicaSet,
     active: &[Arc<Pod>],
@@ -41,8 +42,9 @@ pub(super) fn of(
     }
 }
 
-/// The generation that a status is for: the present one, unless pods that were created before are
-/// not counted in it yet. A client that waits for it then knows how many there are.
+/// Returns the `observedGeneration` to report. It advances to the current generation only once all
+/// previously created pods are counted in the status, so a client that waits for it sees the true
+/// number of pods.
 pub(super) fn observed_generation(set: &ReplicaSet, all_seen: bool) -> Option<i64> {
     if all_seen {
         return set.metadata.generation;
@@ -54,7 +56,8 @@ fn count(active: &[Arc<Pod>], counts: impl Fn(&Pod) -> bool) -> i32 {
     i32::try_from(active.iter().filter(|pod| counts(pod)).count()).unwrap_or(i32::MAX)
 }
 
-/// The status as the server sends it, with the zeros that it leaves out, to be compared.
+/// Returns the status with the zero values that the server omits filled in, so that it can be
+/// compared with a computed status.
 pub(super) fn filled(status: Option<&ReplicaSetStatus>) -> ReplicaSetStatus {
     let status = status.cloned().unwrap_or_default();
     ReplicaSetStatus {

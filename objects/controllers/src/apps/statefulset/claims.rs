@@ -1,7 +1,9 @@
-//! The volume claims of a StatefulSet's pods, and the owners by which the retention policy works.
+//! Creates the volume claims of a StatefulSet's pods and sets the owner references that implement
+//! the retention policy.
 //!
-//! With `whenDeleted: Delete` the set owns a claim. With `whenScaled: Delete` a surplus pod does.
-//! Invariant: a claim that another controller manages gets neither owner.
+//! With `whenDeleted: Delete`, the StatefulSet owns the claim. With `whenScaled: Delete`, a pod
+//! that is being scaled away owns it. Invariant: a claim that another controller manages gets
+//! neither owner.
 
 use std::sync::Arc;
 
@@ -18,7 +20,8 @@ use super::StatefulSets;
 use super::identity::{claim_name, claim_templates, ordinal, ordinals};
 
 impl StatefulSets {
-    /// Whether an earlier pod of this name owns one of the claims, which is thus about to go.
+    /// Returns whether one of the pod's claims is owned by an earlier pod with the same name, and
+    /// is therefore about to be garbage collected.
     pub(super) async fn has_expiring_claim(
         &self,
         set: &StatefulSet,
@@ -29,7 +32,8 @@ impl StatefulSets {
         }
         let reference = controller_reference(pod);
         for template in claim_templates(set) {
-            // The cache may not show that owner yet.
+            // Read the claim from the server, because the cache may not show the owner reference
+            // yet.
             let claim = self.stored_claim(&claim_key(template, pod)).await?;
             let mut owners = claim.iter().flat_map(|claim| claim.owner_references());
             if owners.any(|owner| has_same_name(owner, &reference)) {
@@ -39,7 +43,7 @@ impl StatefulSets {
         Ok(false)
     }
 
-    /// Creates those claims of the pod that are missing.
+    /// Creates the pod's missing volume claims.
     pub(super) async fn create_claims(&self, set: &StatefulSet, pod: &Pod) -> Result<(), Error> {
         let mut failures = Vec::new();
         for template in claim_templates(set) {
@@ -90,7 +94,8 @@ impl StatefulSets {
         Ok(())
     }
 
-    /// Gives the pod's claims the owners that the policy asks for. Returns whether any changed.
+    /// Sets the owner references that the retention policy requires on the pod's claims. Returns
+    /// whether any claim changed.
     pub(super) async fn set_claim_owners(
         &self,
         set: &StatefulSet,
@@ -102,7 +107,7 @@ impl StatefulSets {
             let owners = ClaimOwners::of(set, pod, claim.owner_references());
             let differs = owners.references != claim.owner_references();
             if owners.has_conflict && (differs || pod.metadata.uid.is_none()) {
-                // Compat: Kubernetes' spelling.
+                // Compat: the typo "manging" is copied from Kubernetes' message.
                 let message = format!(
                     "PersistentVolumeClaim {} has a conflicting OwnerReference that acts as a \
                      manging controller, the retention policy is ignored for this claim",
@@ -120,7 +125,8 @@ impl StatefulSets {
         Ok(changed)
     }
 
-    /// Asks the server for a claim that the cache lacks: it may have been created a moment ago.
+    /// Returns the claim from the cache, or from the server on a cache miss, because the claim may
+    /// have just been created.
     async fn claim(&self, key: &ObjectKey) -> Result<Option<Arc<PersistentVolumeClaim>>, Error> {
         match self.claims.get(key) {
             None => self.stored_claim(key).await,
@@ -155,7 +161,7 @@ impl RetentionPolicy {
 /// The owners that a claim should have.
 struct ClaimOwners {
     references: Vec<OwnerReference>,
-    /// Whether another owner keeps the policy from working.
+    /// Whether a conflicting owner prevents the retention policy from being applied.
     has_conflict: bool,
 }
 
@@ -169,7 +175,8 @@ impl ClaimOwners {
         };
         let mut references = present.to_vec();
         if present.iter().any(|owner| ours(owner).is_some_and(|ours| ours.uid != owner.uid)) {
-            // An earlier set or pod of this name owns it: the garbage collector decides.
+            // An earlier StatefulSet or pod with the same name owns the claim. Leave the claim to
+            // the garbage collector.
             return Self { references, has_conflict: deletes };
         }
         let is_foreign =
@@ -203,7 +210,8 @@ mod tests {
     use super::*;
     use crate::apps::workload::test_pod;
 
-    /// The uids that own a claim of `pod` in a set of one, if the pod `owner` owned it before.
+    /// Returns the UIDs of the desired owners of a claim of `pod` in a StatefulSet with one
+    /// replica, given that the pod `owner` currently owns the claim.
     fn owners(when_deleted: &str, when_scaled: &str, pod: &str, owner: &str) -> String {
         let policy = json!({"whenDeleted": when_deleted, "whenScaled": when_scaled});
         let set = json!({"metadata": {"name": "db", "uid": "db"},

@@ -1,4 +1,4 @@
-//! What makes a pod one particular member of a StatefulSet: its name, labels, host name and claims.
+//! The stable identity of a StatefulSet's pod: its name, labels, hostname and volume claims.
 
 use std::collections::{HashMap, HashSet};
 use std::ops::Range;
@@ -18,13 +18,14 @@ use crate::apps::workload::label;
 const NAME_LABEL: &str = "statefulset.kubernetes.io/pod-name";
 const INDEX_LABEL: &str = "apps.kubernetes.io/pod-index";
 
-/// The ordinals that should have a pod.
+/// Returns the range of ordinals that should have a pod.
 pub(super) fn ordinals(set: &StatefulSet) -> Range<i64> {
     let start = i64::from(set.spec.ordinals.as_ref().and_then(|it| it.start).unwrap_or(0));
     start..start + i64::from(set.spec.replicas.unwrap_or(1))
 }
 
-/// The number in the pod's name; none if the set gives no pod such a name.
+/// Parses the ordinal from the pod's name. Returns `None` if the name is not a valid pod name for
+/// this StatefulSet.
 pub(super) fn ordinal(set: &StatefulSet, pod: &Pod) -> Option<i64> {
     let (prefix, digits) = pod.metadata.name.as_ref()?.rsplit_once('-')?;
     let is_padded = digits.len() > 1 && digits.starts_with('0');
@@ -53,8 +54,9 @@ pub(super) fn new_pod(
     pod
 }
 
-/// The merge patch that restores the identity of an adopted or edited pod, if it needs one. The
-/// server refuses a change of volumes, and the event about that tells the user to delete the pod.
+/// Returns the merge patch that restores the identity of an adopted or edited pod, or `None` if the
+/// identity is intact. The server rejects a patch that changes volumes, and the resulting event
+/// shows the user that the pod must be deleted.
 pub(super) fn repair(set: &StatefulSet, pod: &Pod) -> Option<Value> {
     let by_name: HashMap<_, _> = volumes(pod).iter().map(|it| (&it.name, it)).collect();
     let has_claims = claim_templates(set).iter().all(|template| {
@@ -85,7 +87,8 @@ fn volumes(pod: &Pod) -> &[Volume] {
     pod.spec.as_ref().and_then(|spec| spec.volumes.as_deref()).unwrap_or_default()
 }
 
-/// A claim template replaces the pod's volume of the same name.
+/// Returns the pod's volumes plus one volume per claim template. A claim template replaces the
+/// pod's volume of the same name.
 fn volumes_with_claims(set: &StatefulSet, pod: &Pod) -> Vec<Volume> {
     let claims = claim_templates(set).iter().map(|template| Volume {
         name: template.name_any(),

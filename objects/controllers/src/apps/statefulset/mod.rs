@@ -1,8 +1,8 @@
-//! StatefulSets: numbered pods that keep their names and their volume claims.
+//! The StatefulSet controller, which manages numbered pods with stable names and volume claims.
 //!
-//! Invariants: nothing is decided until the cache shows the controller's earlier writes. A pod's
-//! claims exist before the pod does, and have the owner that the retention policy asks for before a
-//! scale-down deletes the pod. The controller never deletes a claim: the garbage collector does.
+//! Invariants: the controller makes no decision until the cache shows its earlier writes. A pod's
+//! claims exist before the pod does, and have the owner that the retention policy requires before a
+//! scale-down deletes the pod. The controller never deletes a claim; the garbage collector does.
 
 mod claims;
 mod identity;
@@ -31,7 +31,7 @@ use crate::pod_control::claim::claim_eligible;
 use crate::pod_control::{CreationRate, OwnedPods, creations_max, slow_start};
 use plan::{NumberedPods, StatefulPlan};
 
-/// Runs until shutdown.
+/// Runs the StatefulSet controller until shutdown.
 pub async fn run(context: Context) {
     let own = workload::follow::<StatefulSet>(&context, "statefulset-controller");
     let queue = own.queue.clone();
@@ -71,8 +71,8 @@ struct StatefulSets {
 }
 
 impl StatefulSets {
-    /// A set may be waiting for an old claim to go. Claims are named `TEMPLATE-SET-ORDINAL`, and
-    /// both names may contain dashes.
+    /// Queues the StatefulSets that may be waiting for a claim's deletion. Claims are named
+    /// `TEMPLATE-SET-ORDINAL` and both names may contain dashes, so every possible split is queued.
     fn claim_changed(&self, change: &Change<PersistentVolumeClaim>) {
         let Change::Deleted(claim) = change else { return };
         let claim = ObjectKey::of(&**claim);
@@ -83,7 +83,8 @@ impl StatefulSets {
     }
 
     async fn reconcile(&self, key: &ObjectKey) -> ReconcileResult {
-        // Order: before the set is read, or the copy could be older than the one that was checked.
+        // Order: check for unobserved status writes before reading the StatefulSet. Otherwise the
+        // copy that is used could be older than the copy that was checked.
         let is_behind = self.statuses.unseen(key, |key| self.sets.get(key)).is_some();
         let Some(set) = self.sets.try_get(key)? else {
             self.own.expectations.forget(key);
@@ -185,7 +186,8 @@ impl StatefulSets {
         Ok(())
     }
 
-    /// Revisions in use do not count against the limit. A negative limit keeps all.
+    /// Deletes the oldest revisions beyond `revisionHistoryLimit`. Revisions in use do not count
+    /// against the limit, and a negative limit keeps all revisions.
     async fn shorten_history(
         &self,
         set: &StatefulSet,
@@ -203,7 +205,7 @@ impl StatefulSets {
     }
 }
 
-/// The revision that all pods had when the last update was complete.
+/// Returns the revision that all pods had when the last update completed.
 fn current_revision(set: &StatefulSet) -> Option<&str> {
     set.status.as_ref()?.current_revision.as_deref()
 }

@@ -1,10 +1,12 @@
-//! Decides the next step of a StatefulSet, and counts its status.
+//! Plans the next step for a StatefulSet and computes its status.
 //!
-//! Order: missing pods are created from the lowest ordinal up; surplus pods are deleted from the
-//! highest down; then outdated pods are, too. `OrderedReady` waits after each step until all lower
-//! pods are available. `Parallel` waits only in an update, as `maxUnavailable` demands.
+//! Order: missing pods are created from the lowest ordinal up. Surplus pods are then deleted from
+//! the highest ordinal down, followed by outdated pods in the same order. `OrderedReady` waits
+//! after each step until all lower pods are available. `Parallel` waits only during an update, as
+//! `maxUnavailable` requires.
 //!
-//! Must not know: the API. The cost grows with the pods that exist, not with `spec.replicas`.
+//! Must not know: the API. The cost grows with the number of existing pods, not with
+//! `spec.replicas`.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -21,25 +23,25 @@ use crate::apps::deployment::arithmetic::resolve;
 use crate::apps::history::REVISION_LABEL;
 use crate::apps::workload::{Availability, count, label, unless_zero};
 
-/// The most pods that one plan creates.
+/// The maximum number of pods that one plan creates.
 const CREATIONS_MAX: usize = 500;
 
-/// What to do now, in the order of the fields.
+/// The actions of one StatefulSet reconciliation, which run in the order of the fields.
 #[derive(Debug, Default)]
 pub(super) struct StatefulPlan {
-    /// Pods that ended: they are deleted to free their names.
+    /// Pods that have succeeded or failed. They are deleted to free their names.
     pub(super) finished: Vec<Arc<Pod>>,
     /// Pods that may be waiting for a missing claim.
     pub(super) pending: Vec<Arc<Pod>>,
     /// Pods whose labels and claim owners are checked.
     pub(super) repair: Vec<Arc<Pod>>,
     pub(super) create: Vec<i64>,
-    /// Pods outside of the ordinals, whose claims follow `whenScaled`.
+    /// Pods outside the desired range of ordinals. The `whenScaled` policy applies to their claims.
     pub(super) surplus: Vec<Arc<Pod>>,
     pub(super) delete: Vec<Arc<Pod>>,
 }
 
-/// The pods of one set by their ordinals.
+/// The pods of one StatefulSet, indexed by ordinal.
 pub(super) struct NumberedPods<'a> {
     set: &'a StatefulSet,
     members: BTreeMap<i64, &'a Arc<Pod>>,
@@ -58,7 +60,8 @@ impl<'a> NumberedPods<'a> {
         Self { set, members, surplus, availability }
     }
 
-    /// `newest` is the name of the revision with the set's present template.
+    /// Plans the next step. `newest` is the name of the revision that holds the StatefulSet's
+    /// current template.
     pub(super) fn plan(&self, newest: &str) -> StatefulPlan {
         let is_ordered = self.set.spec.pod_management_policy.as_deref() != Some("Parallel");
         let mut plan = StatefulPlan::default();
@@ -89,7 +92,8 @@ impl<'a> NumberedPods<'a> {
         plan
     }
 
-    /// Outdated pods that are unavailable anyway, and as many others as the budget allows.
+    /// Returns the outdated pods to delete next: all that are already unavailable, plus as many
+    /// available pods as `maxUnavailable` allows.
     fn next_to_update(&self, newest: &str) -> Vec<Arc<Pod>> {
         if !is_rolling(self.set) {
             return Vec::new();
@@ -112,8 +116,8 @@ impl<'a> NumberedPods<'a> {
         pods::is_active(pod) && is_up(pod) && self.availability.includes(pod)
     }
 
-    /// Fills the counts of a status that names its revisions. The cache does not show yet that the
-    /// pods in `deleted` are terminating.
+    /// Fills in the replica counts of `status`, whose revision names must already be set. `deleted`
+    /// holds the pods that were just deleted and that the cache does not show as terminating yet.
     pub(super) fn status(
         &self,
         mut status: StatefulSetStatus,
@@ -145,7 +149,8 @@ impl<'a> NumberedPods<'a> {
     }
 }
 
-/// Whether a new pod with this ordinal gets the template from before the running update.
+/// Returns whether a new pod with this ordinal gets the template from before the rolling update in
+/// progress.
 pub(super) fn stays_on_current_revision(set: &StatefulSet, ordinal: i64) -> bool {
     let held_back = match rolling_update(set) {
         Some(rolling) => rolling.partition,
@@ -176,8 +181,8 @@ mod tests {
     use super::*;
     use crate::apps::workload::test_pod;
 
-    /// `states` has a word for each ordinal from 0, and `-` for a missing pod. The result has
-    /// `+N` for a creation and `-N` for a deletion.
+    /// Plans one step and returns it as text, with `+N` for a creation and `-N` for a deletion.
+    /// `states` has one word per ordinal, starting at 0, with `-` for a missing pod.
     fn steps(spec: &Value, states: &str) -> String {
         let set =
             serde_json::from_value(json!({"metadata": {"name": "db"}, "spec": spec})).unwrap();

@@ -18,7 +18,7 @@ use crate::pod_control::{CALLS_MAX, slow_start};
 impl StatefulSets {
     pub(super) async fn create_pod(&self, set: &StatefulSet, pod: Pod) -> Result<(), Error> {
         if self.has_expiring_claim(set, &pod).await? {
-            // The deletion of the claim queues the set again.
+            // The StatefulSet is queued again when the old claim has been deleted.
             return Ok(());
         }
         if let Err(error) = self.create_claims(set, &pod).await {

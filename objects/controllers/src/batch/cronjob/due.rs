@@ -1,4 +1,4 @@
-//! Whether a CronJob's time has come.
+//! Decides whether a CronJob is due to start a Job.
 
 use std::iter::successors;
 
@@ -7,21 +7,21 @@ use jiff::{SignedDuration, Timestamp};
 use k8s_openapi::api::batch::v1::{CronJob, CronJobSpec};
 use values::cron::Schedule;
 
-/// With more missed times than this, the controller records a warning.
+/// The number of missed start times above which the controller records a warning.
 const MISSED_MAX: usize = 100;
 
-/// What a schedule asks for now.
+/// The action that a CronJob's schedule currently requires.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) enum Due {
-    /// Nothing.
+    /// No Job is due.
     Not,
-    /// A Job for this time.
+    /// A Job is due for this scheduled time.
     At { time: Timestamp, many_missed: bool },
-    /// A Job for this time, but its deadline is over.
+    /// A Job was due at this scheduled time, but its starting deadline has passed.
     TooLate(Timestamp),
 }
 
-/// The last time that is not served yet.
+/// Finds the most recent scheduled time for which no Job has been started yet.
 pub(super) fn due(cron_job: &CronJob, schedule: &Schedule, zone: &TimeZone, now: Timestamp) -> Due {
     let created = cron_job.metadata.creation_timestamp.as_ref().map_or(now, |t| t.0);
     let served = cron_job.status.as_ref().and_then(|s| s.last_schedule_time.as_ref());
@@ -40,13 +40,13 @@ pub(super) fn due(cron_job: &CronJob, schedule: &Schedule, zone: &TimeZone, now:
     Due::At { time, many_missed: missed > MISSED_MAX }
 }
 
-/// The time zone of a CronJob: UTC unless it names another.
+/// Returns the time zone of a CronJob, which defaults to UTC.
 pub(super) fn zone(spec: &CronJobSpec) -> Result<TimeZone, String> {
     let name = spec.time_zone.as_deref().unwrap_or_default();
     values::zone::find(name).map_err(|why| format!("invalid timeZone: {name:?}: {why}"))
 }
 
-/// A time as its zone's clocks show it.
+/// Formats a time as RFC 3339 in the given time zone.
 pub(super) fn rfc3339(time: Timestamp, zone: &TimeZone) -> String {
     match zone.to_offset(time) {
         offset if offset.is_zero() => values::time::text(time),

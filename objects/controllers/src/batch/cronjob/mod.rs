@@ -1,7 +1,7 @@
-//! CronJobs: a Job at each time of a schedule.
+//! The CronJob controller, which creates a Job at each scheduled time.
 //!
-//! Invariants: the Job of a time has that time in its name, so that a time is never served twice,
-//! by any process. Of several missed times only the last is made up for.
+//! Invariants: a Job's name contains its scheduled time, so no process can start two Jobs for the
+//! same time. If several start times were missed, only the latest one gets a Job.
 
 mod due;
 
@@ -37,10 +37,11 @@ use values::cron::Schedule;
 use crate::own_writes::OwnWrites;
 use due::Due;
 
-/// A key is looked at again this much after its time, so that the time has surely come.
+/// The margin added to the requeue delay, so that the scheduled time has certainly passed when the
+/// CronJob is reconciled.
 const LATE: Duration = Duration::from_millis(100);
 
-/// Runs until shutdown.
+/// Runs the CronJob controller until shutdown.
 pub async fn run(context: Context) {
     let controller = Arc::new(CronJobs {
         clock: context.clock,
@@ -89,7 +90,8 @@ impl CronJobs {
     }
 
     async fn reconcile(&self, key: &ObjectKey) -> ReconcileResult {
-        // Order: before it is read, or the copy could be older than the one that was checked.
+        // Order: check for unobserved writes before reading the CronJob. Otherwise the copy that is
+        // used could be older than the copy that was checked.
         let unseen = self.own.unseen(key, |k| self.cron_jobs.get(k));
         let Some(cron_job) = self.cron_jobs.try_get(key)? else {
             self.own.forget(key);
@@ -113,13 +115,13 @@ impl CronJobs {
         result
     }
 
-    /// Brings the list of running Jobs up to date.
+    /// Updates the list of active Jobs and the last successful time in the status.
     fn follow(&self, cron_job: &CronJob, jobs: &[Arc<Job>], status: &mut CronJobStatus) {
         let mut active = status.active.take().unwrap_or_default();
         for job in jobs {
             let is_listed = active.iter().any(|r| r.uid == job.metadata.uid);
             match finished(job) {
-                // A Job that was started by hand neither blocks the schedule nor is replaced by it.
+                // A manually created Job does not block scheduled Jobs and is not replaced by them.
                 None if !is_listed => {
                     let news = "Saw a job that the controller did not create or forgot";
                     self.recorder.warning(
@@ -170,7 +172,8 @@ impl CronJobs {
         let Some((schedule, zone)) = self.schedule(cron_job) else { return Ok(None) };
         let now = self.clock.now();
         let Some(next) = schedule.next(now, &zone) else {
-            // Compat: the reason is how the real controller notices that it never comes.
+            // Compat: kube-controller-manager reports a schedule that never fires with this
+            // message.
             let why = "time difference between two schedules is less than 1 second";
             let message = format!("invalid schedule: {} : {why}", spec.schedule);
             self.recorder.warning(cron_job, "InvalidSchedule", message);
@@ -195,7 +198,8 @@ impl CronJobs {
         Ok(Some(next.duration_since(now).unsigned_abs() + LATE))
     }
 
-    /// The schedule and the zone it is in; none if they cannot be read, which an event says.
+    /// Parses the CronJob's schedule and time zone. If either is invalid, records a warning event
+    /// and returns `None`.
     fn schedule(&self, cron_job: &CronJob) -> Option<(Schedule, TimeZone)> {
         let line = &cron_job.spec.schedule;
         let zone = due::zone(&cron_job.spec);
@@ -257,7 +261,8 @@ impl CronJobs {
         Ok(())
     }
 
-    /// The Job of that name if it is this CronJob's, created now or before.
+    /// Creates the Job, or fetches it if it already exists. Returns `None` if the existing Job does
+    /// not belong to this CronJob.
     async fn create(&self, cron_job: &CronJob, job: &Job) -> Result<Option<Job>, Error> {
         let namespace = cron_job.namespace().unwrap_or_default();
         let api = Api::<Job>::namespaced(self.client.clone(), &namespace);
@@ -281,7 +286,7 @@ impl CronJobs {
         }
     }
 
-    /// Deletes the oldest finished Jobs beyond the limits of the history.
+    /// Deletes the oldest finished Jobs that exceed the history limits.
     async fn clean_up(&self, cron_job: &CronJob, jobs: &[Arc<Job>]) -> Result<(), Error> {
         let spec = &cron_job.spec;
         let limits = [
@@ -351,7 +356,7 @@ fn started(job: &Job) -> Option<Timestamp> {
     start.or(job.metadata.creation_timestamp.as_ref()).map(|t| t.0)
 }
 
-/// `Complete` or `Failed`, once the Job is either.
+/// Returns `Complete` or `Failed` if the Job has finished.
 fn finished(job: &Job) -> Option<&str> {
     let conditions = job.status.as_ref()?.conditions.as_deref()?;
     let is_end = |type_: &str| matches!(type_, "Complete" | "Failed");
@@ -359,7 +364,8 @@ fn finished(job: &Job) -> Option<&str> {
     Some(&end.type_)
 }
 
-/// The Job for one time: its minute since 1970 is in the name.
+/// Builds the Job for a scheduled time. The Job's name ends with that time in minutes since the
+/// Unix epoch.
 fn job_for(cron_job: &CronJob, time: Timestamp, zone: &TimeZone) -> Job {
     let template = cron_job.spec.job_template.clone();
     let of_template = template.metadata.unwrap_or_default();

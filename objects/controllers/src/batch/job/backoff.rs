@@ -1,7 +1,7 @@
-//! How long a Job waits with new pods after failures.
+//! Computes how long a Job waits before creating new pods after failures.
 //!
-//! Compat: ten seconds after the first failure, doubled with each further one up to ten minutes; a
-//! success ends the wait.
+//! Compat: the delay is ten seconds after the first failure and doubles with each further failure,
+//! up to ten minutes. A success resets it.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -21,12 +21,12 @@ pub(super) struct FailureStreak {
 }
 
 impl FailureStreak {
-    /// A streak of so many failures.
+    /// Creates a streak of `failures` failures, the last of which happened at `last`.
     pub(super) fn new(failures: i32, last: Timestamp) -> Self {
         Self { failures, last: Some(last) }
     }
 
-    /// The streak after these pods have ended.
+    /// Returns the streak updated with these newly finished pods.
     pub(super) fn after(self, succeeded: &[Arc<Pod>], failed: &[Arc<Pod>]) -> Self {
         let success = succeeded.iter().map(|pod| ended_at(pod)).max();
         let before = if success.is_some() { Self::default() } else { self };
@@ -40,7 +40,7 @@ impl FailureStreak {
         )
     }
 
-    /// How long new pods still have to wait.
+    /// Returns the remaining backoff delay before new pods may be created, if any.
     pub(super) fn wait(self, now: Timestamp) -> Option<Duration> {
         let doublings = u32::try_from(self.failures.checked_sub(1)?).ok()?.min(16);
         let wait = WAIT_MIN.saturating_mul(1 << doublings).min(WAIT_MAX);
@@ -49,8 +49,8 @@ impl FailureStreak {
     }
 }
 
-/// When a pod's work ended: when the last container did, else when the pod stopped being ready,
-/// else when it was deleted.
+/// Returns the time at which a pod finished: when its last container terminated, or else when it
+/// became unready, or else when it was deleted.
 pub(super) fn ended_at(pod: &Pod) -> Timestamp {
     let by_containers = last_container_end(pod);
     let by_condition = || {
@@ -67,7 +67,8 @@ pub(super) fn ended_at(pod: &Pod) -> Timestamp {
     end.unwrap_or(Timestamp::UNIX_EPOCH)
 }
 
-/// Nothing while one of them still runs. Sidecars end last, and count too.
+/// Returns when the pod's last container terminated, or `None` if any is still running. Sidecars,
+/// which stop last, are included.
 fn last_container_end(pod: &Pod) -> Option<Timestamp> {
     let status = pod.status.as_ref()?;
     let all = status.container_statuses.iter().flatten().chain(pods::sidecar_statuses(pod));

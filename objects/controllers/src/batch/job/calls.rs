@@ -1,4 +1,4 @@
-//! The Job controller's API calls about finalizers.
+//! The API calls with which the Job controller adds and removes pod finalizers.
 
 use controller_runtime::api::Api;
 use controller_runtime::error::status_of;
@@ -9,19 +9,19 @@ use serde_json::json;
 
 use super::view::FINALIZER;
 
-/// What must still hold of a pod when it loses its finalizer.
+/// The precondition for removing a pod's finalizer.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Precondition {
-    /// It is the same pod and not another one of its name.
+    /// The pod has the same UID, so it is not a new pod with the same name.
     SamePod,
-    /// Nothing about it has changed.
+    /// The pod has the same UID and resource version.
     Unchanged,
 }
 
-/// Gives a pod the tracking finalizer, if nothing about it has changed; the pod as it is then.
+/// Adds the tracking finalizer to a pod, provided that the pod is unchanged. Returns the updated
+/// pod.
 ///
-/// # Errors
-/// The call failed, or the pod has changed; a retry helps.
+/// # Errors Fails if the request fails or the pod has changed. The caller can retry.
 pub(super) async fn add_finalizer(client: &Client, pod: &Pod) -> Result<Pod, kube::Error> {
     let patch = Patch::Strategic(json!({"metadata": {
         "uid": pod.metadata.uid,
@@ -32,11 +32,9 @@ pub(super) async fn add_finalizer(client: &Client, pod: &Pod) -> Result<Pod, kub
     api.patch(&pod.name_any(), &PatchParams::default(), &patch).await
 }
 
-/// Removes the tracking finalizer of a pod.
+/// Removes the tracking finalizer from a pod.
 ///
-/// # Errors
-/// The call failed; a retry helps. It is not an error if the pod is gone or another pod has its
-/// name.
+/// # Errors Fails if the request fails. The caller can retry. It is not an error if the pod is gone or another pod has its name.
 pub(super) async fn remove_finalizer(
     client: &Client,
     pod: &Pod,
@@ -52,7 +50,7 @@ pub(super) async fn remove_finalizer(
     let api = Api::<Pod>::namespaced(client.clone(), &pod.namespace().unwrap_or_default());
     let (params, patch) = (PatchParams::default(), Patch::Strategic(patch));
     match api.patch(&pod.name_any(), &params, &patch).await {
-        // 422: the uid differs.
+        // Status 422 means that the pod's UID differs.
         Err(error) if !matches!(status_of(&error), Some(404 | 422)) => Err(error),
         _ => Ok(()),
     }

@@ -1,7 +1,7 @@
-//! Whether a Job ends, how, and for which reason.
+//! Decides whether a Job finishes, with which outcome and for which reason.
 //!
-//! Compat: the order of the questions and the words are those of Kubernetes: what was decided
-//! before stands; then what makes the Job fail; then what makes it succeed early.
+//! Compat: the order of the checks and the messages are those of Kubernetes. An earlier decision is
+//! final. Next come the failure criteria, and then the criteria for early success.
 
 use controller_runtime::objects::pods;
 use jiff::{SignedDuration, Timestamp};
@@ -13,7 +13,7 @@ use super::indexes::IndexSet;
 use super::status;
 use super::view::JobView;
 
-/// How and why a Job ends.
+/// The outcome of a Job, with its reason and message.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct JobEnd {
     pub(super) succeeded: bool,
@@ -30,14 +30,14 @@ impl JobEnd {
         Self { succeeded: false, reason: reason.into(), message: message.into() }
     }
 
-    /// As many pods succeeded as were asked for.
+    /// Returns the outcome of a Job that has reached its required number of completions.
     pub(super) fn completed() -> Self {
         Self::success("CompletionsReached", "Reached expected number of succeeded pods")
     }
 }
 
-/// The Job's end, if it is time for it. That all completions are reached is not asked here, as pods
-/// may still run then.
+/// Returns the Job's outcome if the Job should finish now. Reaching all completions is not checked
+/// here, because pods may still be running at that point.
 pub(super) fn decide(view: &JobView, now: Timestamp) -> Option<JobEnd> {
     decided_before(view)
         .or_else(|| by_failure_policy(view))
@@ -79,7 +79,8 @@ fn by_limits(view: &JobView, now: Timestamp) -> Option<JobEnd> {
     })
 }
 
-/// A pod whose containers are started again never fails: there the restarts count.
+/// Returns whether container restarts have reached the backoff limit. With `restartPolicy:
+/// OnFailure` a pod never fails, so restarts are counted instead.
 fn restarts_exceed(view: &JobView, limit: i32) -> bool {
     let pod = view.spec.template.spec.as_ref();
     if pod.and_then(|spec| spec.restart_policy.as_deref()) != Some("OnFailure") {
@@ -87,7 +88,7 @@ fn restarts_exceed(view: &JobView, limit: i32) -> bool {
     }
     let running = view.pods.iter().filter(|pod| matches!(pods::phase(pod), "Pending" | "Running"));
     let restarts = running.map(|pod| restarts(pod)).fold(0, i32::saturating_add);
-    // Compat: a limit of 0 and one of 1 both allow no second restart.
+    // Compat: a limit of 0 behaves like a limit of 1. Both are reached by the first restart.
     restarts >= limit.max(1)
 }
 
@@ -98,7 +99,7 @@ fn restarts(pod: &Pod) -> i32 {
     all.map(|container| container.restart_count).fold(0, i32::saturating_add)
 }
 
-/// How long the Job may still run, if it has a deadline; never below zero.
+/// Returns the time until the Job's active deadline, if it has one. The result is never negative.
 pub(super) fn deadline_left(view: &JobView, now: Timestamp) -> Option<SignedDuration> {
     let allowed = SignedDuration::from_secs(view.spec.active_deadline_seconds?);
     let used = now.duration_since(view.started(now)?);

@@ -1,4 +1,4 @@
-//! What a Job's `podFailurePolicy` says of a pod that failed.
+//! Evaluates a Job's `podFailurePolicy` for a failed pod.
 
 use k8s_openapi::api::batch::v1::{
     PodFailurePolicy, PodFailurePolicyOnExitCodesRequirement,
@@ -7,20 +7,21 @@ use k8s_openapi::api::batch::v1::{
 use k8s_openapi::api::core::v1::{ContainerStatus, Pod};
 use kube::ResourceExt;
 
-/// What a failed pod means for its Job.
+/// The effect of a failed pod on its Job.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) enum PodFailure {
-    /// It counts towards the limits.
+    /// The failure counts towards the backoff limits.
     Counts,
     /// The pod is replaced as if it had not failed.
     Ignored,
-    /// Its index is not tried again.
+    /// The pod's completion index fails and is not retried.
     FailsIndex,
     /// The Job has failed, for the reason in this message.
     FailsJob(String),
 }
 
-/// The first rule that the pod matches decides; without one, the failure counts.
+/// Returns the action of the first policy rule that matches the pod. If no rule matches, the
+/// failure counts towards the backoff limits.
 pub(super) fn judge(policy: Option<&PodFailurePolicy>, pod: &Pod) -> PodFailure {
     let rules = policy.map(|policy| policy.rules.as_slice()).unwrap_or_default();
     let matched =
@@ -36,7 +37,7 @@ pub(super) fn judge(policy: Option<&PodFailurePolicy>, pod: &Pod) -> PodFailure 
     }
 }
 
-/// Why the rule speaks of this pod, if it does.
+/// Returns a message that describes how the rule matches the pod, or `None` if it does not match.
 fn cause(rule: &PodFailurePolicyRule, pod: &Pod) -> Option<String> {
     let of_pod = || format!("{}/{}", pod.namespace().unwrap_or_default(), pod.name_any());
     if let Some(codes) = &rule.on_exit_codes {
@@ -59,7 +60,7 @@ fn failed_container<'p>(
     let containers = status.container_statuses.iter().flatten();
     let all = containers.chain(status.init_container_statuses.iter().flatten()).filter_map(exit);
     let named = all.filter(|(name, _)| rule.container_name.as_deref().is_none_or(|of| of == *name));
-    // An exit code of 0 is no failure, whatever the rule excludes.
+    // Exit code 0 is never a failure, even if a `NotIn` rule would match it.
     let mut failed = named.filter(|(_, code)| *code != 0);
     failed.find(|(_, code)| match rule.operator.as_str() {
         "In" => rule.values.contains(code),

@@ -1,19 +1,20 @@
-//! Sets of completion indexes, as a Job's status and policies write them: `0,2-4,7`.
+//! Sets of completion indexes, in the format of a Job's status and policies: `0,2-4,7`.
 //!
-//! Invariant: the ranges are in order and neither touch nor overlap, so that a million finished
-//! indexes in a row cost as little as one.
+//! Invariant: the ranges are sorted and neither touch nor overlap, so a million consecutive indexes
+//! cost as little as one.
 
 use std::fmt;
 
 /// A set of completion indexes.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(super) struct IndexSet {
-    /// First and last of each range.
+    /// The first and last index of each range.
     ranges: Vec<(i32, i32)>,
 }
 
 impl IndexSet {
-    /// What a text says of the indexes below `limit`; parts that are not numbers are passed over.
+    /// Parses a list of indexes and ranges, keeping only indexes below `limit`. Invalid parts are
+    /// skipped.
     pub(super) fn parse(text: &str, limit: i32) -> Self {
         let range = |part: &str| {
             let (first, last) = part.split_once('-').unwrap_or((part, part));
@@ -35,7 +36,7 @@ impl IndexSet {
         Self { ranges: joined }
     }
 
-    /// Both sets in one.
+    /// Returns the union of both sets.
     pub(super) fn with(&self, other: &Self) -> Self {
         Self::of_ranges(self.ranges.iter().chain(&other.ranges).copied().collect())
     }
@@ -45,12 +46,12 @@ impl IndexSet {
         self.ranges.get(at).is_some_and(|(first, _)| *first <= index)
     }
 
-    /// How many indexes are in the set.
+    /// Returns the number of indexes in the set.
     pub(super) fn len(&self) -> i32 {
         self.ranges.iter().map(|(first, last)| last - first + 1).sum()
     }
 
-    /// How many indexes are in both sets.
+    /// Returns the number of indexes that are in both sets.
     pub(super) fn shared_with(&self, other: &Self) -> i32 {
         let (mut mine, mut theirs) =
             (self.ranges.iter().peekable(), other.ranges.iter().peekable());
@@ -67,7 +68,7 @@ impl IndexSet {
         shared
     }
 
-    /// The first `count` indexes below `limit` that are not in the set.
+    /// Returns the first `count` indexes below `limit` that are not in the set.
     pub(super) fn first_missing(&self, count: usize, limit: i32) -> Vec<i32> {
         let (mut missing, mut next) = (Vec::new(), 0);
         for (first, last) in self.ranges.iter().copied().chain([(limit, limit)]) {
@@ -91,7 +92,7 @@ impl fmt::Display for IndexSet {
             let comma = if at == 0 { "" } else { "," };
             match last - first {
                 0 => write!(f, "{comma}{first}")?,
-                // Compat: two in a row are two numbers, not a range.
+                // Compat: two consecutive indexes are written as two numbers, not as a range.
                 1 => write!(f, "{comma}{first},{last}")?,
                 _ => write!(f, "{comma}{first}-{last}")?,
             }

@@ -1,8 +1,8 @@
-//! What this process knows of its Jobs beyond what its caches show.
+//! In-memory state about Jobs that the informer caches do not show.
 //!
-//! Invariant: a Job is not judged by a status older than the one this process wrote last, nor by a
-//! pod's finalizer that this process has removed. Both would count or run something twice. Of a new
-//! Job with the name of an old one nothing is known.
+//! Invariant: a Job is never evaluated with a status older than the last one that this process
+//! wrote, or with a pod finalizer that this process has already removed. Either would count or run
+//! a pod twice. A new Job that reuses an old name starts with empty state.
 
 use std::collections::{HashMap, HashSet};
 use std::sync::Arc;
@@ -15,7 +15,7 @@ use parking_lot::Mutex;
 use super::backoff::FailureStreak;
 use super::view::has_finalizer;
 
-/// What is known of all Jobs.
+/// The in-memory state of all Jobs.
 #[derive(Debug, Default)]
 pub(super) struct JobMemory {
     jobs: Mutex<HashMap<ObjectKey, JobRecord>>,
@@ -26,13 +26,14 @@ struct JobRecord {
     job: Option<String>,
     /// The resourceVersion of the last status that was written.
     written: u64,
-    /// Uids of pods whose finalizer was removed.
+    /// The UIDs of pods whose finalizer was removed.
     released: HashSet<String>,
-    /// None until the first look at the Job.
+    /// The Job's consecutive failures. `None` until the Job is first reconciled.
     streak: Option<FailureStreak>,
 }
 
-/// Resource versions are compared as numbers, which Kubernetes allows since 1.35.
+/// Returns the Job's resource version as a number. Kubernetes has allowed numeric comparison of
+/// resource versions since 1.35.
 fn version(job: &Job) -> u64 {
     let version = job.metadata.resource_version.as_deref();
     version.and_then(|version| version.parse().ok()).unwrap_or_default()
@@ -48,29 +49,29 @@ impl JobMemory {
         use_it(known)
     }
 
-    /// The server answered a write of the status with this.
+    /// Records the Job that the server returned from a status write.
     pub(super) fn wrote(&self, job: &Job) {
         self.with(job, |known| known.written = version(job).max(known.written));
     }
 
-    /// Whether this copy of the Job is older than what was written.
+    /// Returns whether this copy of the Job is older than the last status write.
     pub(super) fn is_ahead_of(&self, job: &Job) -> bool {
         self.with(job, |known| version(job) < known.written)
     }
 
-    /// The finalizers of these pods are about to be removed.
+    /// Records that the finalizers of these pods are about to be removed.
     pub(super) fn release(&self, job: &Job, pods: &[Arc<Pod>]) {
         let uids = pods.iter().filter_map(|pod| pod.metadata.uid.clone());
         self.with(job, |known| known.released.extend(uids));
     }
 
-    /// The pod's finalizer could not be removed.
+    /// Records that the pod's finalizer could not be removed.
     pub(super) fn still_holds(&self, job: &Job, pod: &Pod) {
         let uid = pod.metadata.uid.as_deref().unwrap_or_default();
         self.with(job, |known| known.released.remove(uid));
     }
 
-    /// Uids among the Job's pods that still show a finalizer that is gone.
+    /// Returns the UIDs of the pods whose finalizer was removed but still appears in the cache.
     pub(super) fn released(&self, job: &Job, pods: &[Arc<Pod>]) -> HashSet<String> {
         let shown = pods.iter().filter(|pod| has_finalizer(pod));
         let shown: HashSet<_> = shown.filter_map(|pod| pod.metadata.uid.as_deref()).collect();
@@ -80,17 +81,18 @@ impl JobMemory {
         })
     }
 
-    /// The failures in a row, or what `first` says of them when nothing is known yet.
+    /// Returns the Job's consecutive failures, initializing them with `first` if none are recorded
+    /// yet.
     pub(super) fn streak(&self, job: &Job, first: impl FnOnce() -> FailureStreak) -> FailureStreak {
         self.with(job, |known| *known.streak.get_or_insert_with(first))
     }
 
-    /// The failures in a row have changed.
+    /// Stores the Job's consecutive failures.
     pub(super) fn set_streak(&self, job: &Job, streak: FailureStreak) {
         self.with(job, |known| known.streak = Some(streak));
     }
 
-    /// The Job is gone.
+    /// Drops the state of a deleted Job.
     pub(super) fn forget(&self, key: &ObjectKey) {
         self.jobs.lock().remove(key);
     }

@@ -1,16 +1,17 @@
-//! Jobs: pods that run to completion, with a set number at a time and a set number in all.
+//! The Job controller, which runs pods to completion with a given parallelism and number of
+//! completions.
 //!
-//! One reconciliation of a Job sorts its pods (`view`), decides whether it ends (`ending`) or else
-//! which pods it needs (`plan`), applies that, and writes its status (`status`), which counts each
-//! pod once.
+//! One reconciliation classifies the Job's pods (`view`), decides whether the Job finishes
+//! (`ending`) or else which pods it needs (`plan`), applies that plan, and writes the status
+//! (`status`), which counts each pod exactly once.
 //!
-//! Invariants: the controller decides nothing until it has seen its own writes to the Job, and
-//! creates or deletes no pods until it has seen its own creations and deletions. A pod loses its
-//! finalizer only after the status that records it is written. A Job that has ended is never
-//! touched again.
+//! Invariants: the controller makes no decision until it has observed its own writes to the Job,
+//! and creates or deletes no pods until it has observed its own creations and deletions. A pod's
+//! finalizer is removed only after the status that records the pod is written. A finished Job is
+//! never modified again.
 //!
-//! Compat: labels, annotations, the finalizer and the status are those of kube-controller-manager:
-//! either may go on with a Job that the other began.
+//! Compat: labels, annotations, the finalizer and the status match kube-controller-manager, so
+//! either controller can continue a Job that the other started.
 
 mod backoff;
 mod calls;
@@ -58,12 +59,12 @@ use view::{JobView, has_finalizer};
 
 pub(super) use status::end_of;
 
-/// After this long a Job is looked at again whose created or deleted pods are still unseen.
+/// The requeue delay for a Job whose pod creations or deletions have not been observed yet.
 const UNSEEN: Duration = Duration::from_secs(60);
-/// So many finalizers are removed at the same time.
+/// The maximum number of concurrent finalizer removals.
 const CALLS_MAX: usize = 32;
 
-/// Runs until shutdown.
+/// Runs the Job controller until shutdown.
 pub async fn run(context: Context) {
     let recorder = context.recorder("job-controller");
     let controller = Arc::new(Jobs {
@@ -95,7 +96,7 @@ fn is_job(owner: &OwnerReference) -> bool {
     owner.kind == "Job" && owner.api_version.starts_with("batch/")
 }
 
-/// Whether another controller looks after the Job.
+/// Returns whether `spec.managedBy` assigns the Job to another controller.
 fn is_managed_elsewhere(job: &Job) -> bool {
     let manager = job.spec.as_ref().and_then(|spec| spec.managed_by.as_deref());
     manager.is_some_and(|by| by != "kubernetes.io/job-controller")
@@ -149,12 +150,14 @@ impl Jobs {
             return Ok(None);
         }
         let Some(selector) = &spec.selector else { return Ok(None) };
-        // Before the pods are looked at: what is seen in between only delays.
+        // Check the expectations before listing the pods. An event that arrives between the two
+        // steps then only causes a delay.
         let is_current = self.own.expectations.met(key);
         let (client, finalizer) = (&self.own.client, Some(view::FINALIZER));
         let mut pods = claim_tracked(client, &*job, selector, &self.pods, finalizer).await?;
         if is_current && !is_being_deleted(job.meta()) {
-            // Pods that an older release began, or that lost it before they were deleted.
+            // Add the finalizer to active pods that lack it: an older release created them, or they
+            // lost the finalizer before they were deleted.
             let untracked = |pod: &&mut Arc<Pod>| pods::is_active(pod) && !has_finalizer(pod);
             for pod in pods.iter_mut().filter(untracked) {
                 *pod = Arc::new(add_finalizer(client, pod).await?);
@@ -195,7 +198,7 @@ impl Jobs {
         Ok(again)
     }
 
-    /// Creates or deletes pods; how many were created, and which were deleted.
+    /// Creates or deletes pods. Returns the number of created pods and the deleted pods.
     async fn act(
         &self,
         key: &ObjectKey,
@@ -205,7 +208,8 @@ impl Jobs {
     ) -> Result<(usize, Vec<Arc<Pod>>), Error> {
         let (job, delete) = (view.job, changes.delete);
         if !delete.is_empty() {
-            // Pods that are not needed any more count for nothing; those of a Job that ends do.
+            // Surplus pods are not counted in the status, so remove their finalizers first. The
+            // pods of a finishing Job are counted.
             if !ends {
                 self.release(job, &delete).await?;
                 view.untrack(&delete);
@@ -221,16 +225,18 @@ impl Jobs {
         Ok((created, delete))
     }
 
-    /// Removes the finalizers of pods.
+    /// Removes the tracking finalizer from the pods.
     async fn release(&self, job: &Job, pods: &[Arc<Pod>]) -> Result<(), Error> {
-        // Remembered before the call, as the cache may show the pod again at any moment.
+        // Record the removal before the request, because the cache may show the pod again at any
+        // moment.
         self.memory.release(job, pods);
         let client = &self.own.client;
         let calls = pods.iter().map(|pod| async move {
             let removed = remove_finalizer(client, pod, Precondition::SamePod).await;
             removed.inspect_err(|_| self.memory.still_holds(job, pod))
         });
-        // Collected first: the compiler does not see through a stream of borrowing closures.
+        // Collect the futures first, because the compiler cannot check the lifetimes of a stream of
+        // borrowing closures.
         let calls: Vec<_> = calls.collect();
         let results: Vec<_> = stream::iter(calls).buffer_unordered(CALLS_MAX).collect().await;
         let tried = results.len();

@@ -1,5 +1,6 @@
-//! Takes the tracking finalizer from pods that no Job counts any more: their Job is gone or has
-//! ended, or they were taken from it. Otherwise neither they nor their namespace could be deleted.
+//! Removes the tracking finalizer from pods that no Job will count: their Job is deleted or
+//! finished, or no longer owns them. Otherwise neither the pods nor their namespace could be
+//! deleted.
 
 use std::sync::Arc;
 
@@ -21,7 +22,7 @@ use super::is_managed_elsewhere;
 use super::status::has_ended;
 use super::view::has_finalizer;
 
-/// The pods that may be orphans.
+/// The controller that removes the tracking finalizer from orphaned Job pods.
 pub(super) struct Orphans {
     client: Client,
     jobs: Informer<Job>,
@@ -34,12 +35,12 @@ impl Orphans {
         Arc::new(Self { client, jobs, pods, queue: Queue::new() })
     }
 
-    /// Runs until shutdown, once the informers are there.
+    /// Runs the controller until shutdown. The informers must already be synced.
     pub(super) async fn run(self: Arc<Self>, context: &Context) {
         on_change(&self.jobs, &self, |it, change| match change {
             Change::Deleted(job) => it.look_at_pods_of(job),
-            // Another Job of the same name came so soon after that its predecessor's end was
-            // missed.
+            // A new Job with the same name replaced the old one so quickly that the deletion event
+            // was missed.
             Change::Updated { old, new } if old.metadata.uid != new.metadata.uid => {
                 it.look_at_pods_of(old);
             }
@@ -62,7 +63,8 @@ impl Orphans {
 
     fn pod_changed(&self, change: &Change<Pod>) {
         let pod = change.object();
-        // While its Job may still be new to this process, a pod is left alone.
+        // Only check pods that are being deleted or have no controller. The Job of any other pod
+        // may simply not be in the cache yet.
         let may_be = is_being_deleted(&pod.metadata) || controller_of(&pod.metadata).is_none();
         if may_be && has_finalizer(pod) && !matches!(change, Change::Deleted(_)) {
             self.queue.add(ObjectKey::of(&**pod));
@@ -77,14 +79,16 @@ impl Orphans {
         let job = job.transpose()?.flatten();
         let job = job.filter(|job| job.metadata.uid.as_ref() == owner.map(|owner| &owner.uid));
         if has_finalizer(&pod) && is_orphan(owner, job.as_deref()) {
-            // A Job may adopt the pod at the same moment: then it has changed, and is left to it.
+            // A Job may adopt the pod concurrently. The precondition then fails, and the pod keeps
+            // its finalizer.
             remove_finalizer(&self.client, &pod, Precondition::Unchanged).await?;
         }
         Ok(None)
     }
 }
 
-/// Whether no Job will count a pod with this owner; `job` is that owner, if there is one.
+/// Returns whether no Job will count a pod with this owner reference. `job` is the referenced Job,
+/// if it exists.
 fn is_orphan(owner: Option<&OwnerReference>, job: Option<&Job>) -> bool {
     match (owner, job) {
         (None, _) => true,

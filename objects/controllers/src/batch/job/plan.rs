@@ -1,7 +1,8 @@
-//! Which pods a Job creates and deletes next.
+//! Plans which pods a Job creates and deletes next.
 //!
-//! Invariants: no more pods than `parallelism` run at a time, and no more than successes are still
-//! missing; of each index, one. Pods are created or deleted in one step, never both.
+//! Invariants: the number of running pods never exceeds `parallelism` or the number of remaining
+//! completions, and each index has at most one pod. A step either creates or deletes pods, never
+//! both.
 //!
 //! Must not know: the API.
 
@@ -20,7 +21,8 @@ use super::ending::{self, JobEnd};
 use super::indexes::IndexSet;
 use super::view::{FAILURES, IGNORED_FAILURES, IndexProgress, JobView, count_of, index_of, number};
 
-/// At most so many pods are created or deleted at once, so that others get their turn.
+/// The maximum number of pods created or deleted in one reconciliation, so that other Jobs are not
+/// starved.
 const BATCH_MAX: usize = 500;
 
 /// The pods to create and to delete.
@@ -28,21 +30,23 @@ const BATCH_MAX: usize = 500;
 pub(super) struct PodChanges {
     pub(super) create: Vec<NewPod>,
     pub(super) delete: Vec<Arc<Pod>>,
-    /// When pods may be created that have to wait now.
+    /// The delay after which the Job must be reconciled again, for example because a backoff
+    /// expires.
     pub(super) again: Option<Duration>,
 }
 
 /// A pod to create.
 #[derive(Debug, Clone, Default)]
 pub(super) struct NewPod {
-    /// Its completion index, if the Job has them.
+    /// The pod's completion index, if the Job is indexed.
     pub(super) index: Option<i32>,
-    /// The failed pod whose count of failures it goes on with.
+    /// The failed pod that this pod replaces and whose failure count it inherits.
     pub(super) replaces: Option<Arc<Pod>>,
 }
 
-/// What a Job needs next. Nothing while its pods are not seen as they are (`is_current`); a Job
-/// that has come to its `end` stops all of them.
+/// Returns the pod changes that the Job needs next. There are none while the cache lags behind
+/// earlier changes (`is_current` is false). If the Job has an `end`, all its active pods are
+/// deleted.
 pub(super) fn next(
     view: &JobView,
     end: Option<&JobEnd>,
@@ -73,7 +77,7 @@ fn scale(view: &JobView, streak: FailureStreak, now: Timestamp) -> PodChanges {
     let missing = usize::try_from(wanted - leaving - active).unwrap_or_default().min(BATCH_MAX);
     match &view.indexes {
         _ if missing == 0 => PodChanges::default(),
-        // With a limit per index, each index waits for itself.
+        // With `backoffLimitPerIndex`, each index has its own backoff.
         Some(indexes) if indexes.failed.is_some() => retries(view, indexes, missing, now),
         indexes => match (streak.wait(now), indexes) {
             (Some(wait), _) => PodChanges { again: Some(wait), ..PodChanges::default() },
@@ -85,18 +89,21 @@ fn scale(view: &JobView, streak: FailureStreak, now: Timestamp) -> PodChanges {
     }
 }
 
-/// How many pods should run: as many as may at a time, and not more than are still needed.
+/// Returns how many pods should be running: up to `parallelism`, but no more than the remaining
+/// completions.
 fn wanted_active(view: &JobView) -> i32 {
     let at_a_time = view.spec.parallelism.unwrap_or(1);
     match view.spec.completions {
         Some(wanted) => at_a_time.min(wanted - view.succeeded).max(0),
-        // Without `completions`, running pods may finish after the first success, but none start.
+        // Without `completions`, running pods may finish after the first success, but no new pods
+        // start.
         None if view.succeeded > 0 => number(view.active.len()),
         None => at_a_time,
     }
 }
 
-/// Pods for the first indexes that neither run nor have ended, as far as they need not wait.
+/// Plans pods for the lowest indexes that are neither running nor finished, except for indexes that
+/// are still in backoff.
 fn retries(view: &JobView, indexes: &IndexProgress, missing: usize, now: Timestamp) -> PodChanges {
     let running = view
         .pods
@@ -123,8 +130,9 @@ fn retry_wait(last: &Pod, now: Timestamp) -> Option<Duration> {
     FailureStreak::new(before.saturating_add(1), ended_at(last)).wait(now)
 }
 
-/// Pods that must not run: all without a valid index, all but one of each index, and then as many
-/// as it takes to come to `count`, those that came the shortest way first.
+/// Returns the pods to delete: all pods without a valid index, all but one pod of each index, and
+/// then further pods until there are `count`, starting with those that have made the least
+/// progress.
 fn excess(view: &JobView, count: usize) -> Vec<Arc<Pod>> {
     let mut ranked = view.active.clone();
     ranked.sort_by_key(|pod| progress(pod));
@@ -142,7 +150,7 @@ fn excess(view: &JobView, count: usize) -> Vec<Arc<Pod>> {
     go.into_iter().map(|(_, pod)| pod.clone()).collect()
 }
 
-/// How far a pod has come; the order of the fields is the order of the rules.
+/// A sort key for how much progress a pod has made. The fields are compared in order.
 type Progress =
     (bool, u8, bool, Reverse<Option<Timestamp>>, Reverse<i32>, Reverse<Option<Timestamp>>);
 

@@ -1,10 +1,11 @@
-//! The status of a Job, and which of its pods are counted by it.
+//! Computes the status of a Job and decides which pods it counts.
 //!
-//! Invariants: a pod that ended first stands in `uncountedTerminatedPods`; then it loses its
-//! finalizer; then it moves to a counter. If a controller stops between two steps, the next one
-//! goes on there and counts no pod twice or never. Indexes need no such list, as counting one twice
-//! changes nothing. A Job first shows that it will end (`SuccessCriteriaMet`, `FailureTarget`), and
-//! its end (`Complete`, `Failed`) only when every pod is counted and none runs any more.
+//! Invariants: a finished pod is first listed in `uncountedTerminatedPods`, then loses its
+//! finalizer, and then moves to a counter. If a controller stops between two steps, the next
+//! controller resumes there, so every pod is counted exactly once. Indexes need no such list,
+//! because recording an index twice changes nothing. A Job first gets an interim condition
+//! (`SuccessCriteriaMet`, `FailureTarget`), and gets its terminal condition (`Complete`, `Failed`)
+//! only when every pod is counted and none is running.
 //!
 //! Must not know: the API.
 
@@ -22,17 +23,19 @@ use super::ending::JobEnd;
 use super::failure_policy::PodFailure;
 use super::view::{JobView, index_of, number};
 
-/// At most so many pods are listed by their uid, as they are part of each version of the Job.
+/// The maximum number of UIDs in `uncountedTerminatedPods`. The list is bounded because it is
+/// stored with every version of the Job.
 const UNCOUNTED_MAX: usize = 500;
 
-/// What was done for a Job just now, on which its status depends.
+/// The results of the current reconciliation that affect the Job's status.
 #[derive(Debug, Default)]
 pub(super) struct JobProgress {
-    /// The Job ends.
+    /// The Job's outcome, if the Job is finishing.
     pub(super) end: Option<JobEnd>,
-    /// The caches show all that was done before this, so that something could be done now.
+    /// Whether the caches showed all earlier pod changes, so that this reconciliation was able to
+    /// act.
     pub(super) is_current: bool,
-    /// Some of it failed.
+    /// Whether any pod creation or deletion failed.
     pub(super) has_failures: bool,
     pub(super) created: usize,
     pub(super) deleted: Vec<Arc<Pod>>,
@@ -45,7 +48,7 @@ pub(super) struct StatusUpdate {
     pub(super) counted: Vec<Arc<Pod>>,
 }
 
-/// The status after what was done.
+/// Computes the Job's status after the actions in `progress`.
 pub(super) fn after(view: &JobView, progress: JobProgress, now: Timestamp) -> StatusUpdate {
     let mut status = view.status.clone();
     let gone = number(progress.deleted.len());
@@ -64,7 +67,8 @@ pub(super) fn after(view: &JobView, progress: JobProgress, now: Timestamp) -> St
     if status.start_time.is_none() && !view.is_suspended() {
         status.start_time = Some(Time(now));
     }
-    // An end that cannot be shown yet may be known from a pod alone, which must not go before.
+    // If the outcome cannot be written to the status yet, release no pods: a pod may be the only
+    // evidence of that outcome.
     let counted =
         if is_decided && end.is_none() { Vec::new() } else { count(view, &end, &mut status) };
     if let Some(indexes) = &view.indexes {
@@ -86,7 +90,7 @@ fn is_completed(view: &JobView, active: i32) -> bool {
 fn suspend_or_resume(status: &mut JobStatus, view: &JobView, now: Timestamp) {
     if view.is_suspended() {
         set(status, "Suspended", "True", "JobSuspended", "Job suspended", now);
-        // Its deadline begins anew when it is resumed.
+        // The active deadline restarts when the Job is resumed.
         status.start_time = None;
     } else if view.is_resuming() {
         set(status, "Suspended", "False", "JobResumed", "Job resumed", now);
@@ -94,7 +98,8 @@ fn suspend_or_resume(status: &mut JobStatus, view: &JobView, now: Timestamp) {
     }
 }
 
-/// Takes the next step with every pod that has ended; gives those that lose their finalizer now.
+/// Advances every finished pod by one step of the counting protocol. Returns the pods whose
+/// finalizer can now be removed.
 fn count(view: &JobView, end: &Option<JobEnd>, status: &mut JobStatus) -> Vec<Arc<Pod>> {
     let lists = status.uncounted_terminated_pods.take().unwrap_or_default();
     let mut uncounted = [lists.succeeded.unwrap_or_default(), lists.failed.unwrap_or_default()];
@@ -126,7 +131,7 @@ fn count(view: &JobView, end: &Option<JobEnd>, status: &mut JobStatus) -> Vec<Ar
     counted
 }
 
-/// Whether the pod's finalizer has done its work.
+/// Returns whether the pod's tracking finalizer is no longer needed.
 fn may_be_released(view: &JobView, end: &Option<JobEnd>, pod: &Pod) -> bool {
     let is_retried = || {
         let last = view.indexes.as_ref().and_then(|all| all.retried.get(&index_of(pod)?));
@@ -139,14 +144,16 @@ fn may_be_released(view: &JobView, end: &Option<JobEnd>, pod: &Pod) -> bool {
             || (view.has_failed(pod) && !is_retried()))
 }
 
-/// A failed Job counts the pods that it stopped as failed, one that succeeded does not.
+/// Returns whether the pod counts as failed. Pods that are stopped because the Job failed count as
+/// failed; pods that are stopped because the Job succeeded do not.
 fn counts_as_failed(view: &JobView, end: &Option<JobEnd>, pod: &Pod) -> bool {
     (view.has_failed(pod) || end.as_ref().is_some_and(|end| !end.succeeded))
         && view.has_place(pod)
         && view.failure(pod) != PodFailure::Ignored
 }
 
-/// Shows that the Job will end, and later, when all is `counted`, that it has.
+/// Sets the Job's interim condition. In a later reconciliation, once all pods are `counted`, sets
+/// the terminal condition.
 fn finish(status: &mut JobStatus, view: &JobView, end: &JobEnd, counted: bool, now: Timestamp) {
     let (target, last) = match end.succeeded {
         true => ("SuccessCriteriaMet", "Complete"),
@@ -192,29 +199,30 @@ fn set(
     }
 }
 
-/// A condition by its type.
+/// Returns the condition of the given type.
 pub(super) fn condition<'s>(status: &'s JobStatus, type_: &str) -> Option<&'s JobCondition> {
     status.conditions.iter().flatten().find(|condition| condition.type_ == type_)
 }
 
-/// Whether the condition is there and true.
+/// Returns whether the condition exists and has the status `True`.
 pub(super) fn holds(status: &JobStatus, type_: &str) -> bool {
     condition(status, type_).is_some_and(|condition| condition.status == "True")
 }
 
-/// The condition by which the Job has ended, if it has.
+/// Returns the Job's `Complete` or `Failed` condition, if the Job has finished.
 pub(crate) fn end_of(status: &JobStatus) -> Option<&JobCondition> {
     ["Complete", "Failed"]
         .into_iter()
         .find_map(|type_| condition(status, type_).filter(|condition| condition.status == "True"))
 }
 
-/// Whether the Job has ended.
+/// Returns whether the Job has completed or failed.
 pub(super) fn has_ended(job: &Job) -> bool {
     job.status.as_ref().is_some_and(|status| end_of(status).is_some())
 }
 
-/// The status as the server sends it, with the zeros that it leaves out, to be compared.
+/// Returns the status with the zero values that the server omits filled in, so that it can be
+/// compared with a computed status.
 pub(super) fn filled(status: Option<&JobStatus>) -> JobStatus {
     let status = status.cloned().unwrap_or_default();
     JobStatus {
@@ -227,7 +235,7 @@ pub(super) fn filled(status: Option<&JobStatus>) -> JobStatus {
     }
 }
 
-/// The status as a merge patch, which takes away the fields that the status does not have.
+/// Returns the status as a merge patch, in which unset fields are null so that they are removed.
 pub(super) fn patch(status: &JobStatus) -> Value {
     let lists = status.uncounted_terminated_pods.clone().unwrap_or_default();
     json!({

@@ -1,4 +1,4 @@
-//! The pods that a Job creates.
+//! Builds the pods of a Job from its template.
 
 use controller_runtime::objects::ownership::controller_reference;
 use controller_runtime::objects::pods;
@@ -12,10 +12,10 @@ use super::view::{FAILURES, FINALIZER, IGNORED_FAILURES, INDEX, count_of, has_fi
 
 /// The environment variable that holds a container's completion index.
 const VARIABLE: &str = "JOB_COMPLETION_INDEX";
-/// The server cuts the prefix of a generated name to this length.
+/// The length to which the server truncates the prefix of a generated name.
 const PREFIX_MAX: usize = 58;
 
-/// The Job's next pod.
+/// Builds a new pod for the Job.
 pub(super) fn pod_of(job: &Job, new: &NewPod) -> Pod {
     let spec = job.spec.clone().unwrap_or_default();
     let mut pod = pods::from_template(job, controller_reference(job), &spec.template);
@@ -41,7 +41,7 @@ pub(super) fn pod_of(job: &Job, new: &NewPod) -> Pod {
     pod
 }
 
-/// The pod knows its index by annotation, label, name, host name and environment.
+/// Adds the completion index to the pod's annotations, labels, name, hostname and environment.
 fn add_index(pod: &mut Pod, job: &str, index: i32) {
     let end = format!("-{index}-");
     let kept = job.get(..PREFIX_MAX - end.len()).unwrap_or(job);
@@ -53,7 +53,8 @@ fn add_index(pod: &mut Pod, job: &str, index: i32) {
     spec.init_containers.iter_mut().flatten().chain(&mut spec.containers).for_each(add_variable);
 }
 
-/// The user's own variable of this name stays.
+/// Adds the completion index variable to the container, unless the user has defined a variable with
+/// that name.
 fn add_variable(container: &mut Container) {
     let variables = container.env.get_or_insert_default();
     if variables.iter().any(|variable| variable.name == VARIABLE) {

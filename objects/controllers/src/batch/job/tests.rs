@@ -1,5 +1,5 @@
-//! What a Job does next, by its specification and its pods; and that each pod counts once, whatever
-//! happens in between.
+//! Tests the Job controller's decisions for given specs and pods, and that every pod is counted
+//! exactly once under any order of events.
 
 use std::collections::HashSet;
 
@@ -23,7 +23,7 @@ fn job(own: Value) -> Job {
     serde_json::from_value(job).expect("a Job")
 }
 
-/// A pod that ended with a code, or runs.
+/// Builds a pod that exited with the code `exit`, or a running pod if `exit` is `None`.
 fn pod(uid: &str, exit: Option<i32>, ended: i64) -> Value {
     let (phase, state) = match exit {
         None => ("Running", json!({"running": {}})),
@@ -53,8 +53,8 @@ fn typed(pods: &[Value]) -> Vec<Arc<Pod>> {
     pods.iter().map(|pod| Arc::new(serde_json::from_value(pod.clone()).expect("a pod"))).collect()
 }
 
-/// What one look at a Job comes to: indexes or dashes of new pods, names of deleted ones, the
-/// reason of its end, the status.
+/// The result of one reconciliation of a Job: the indexes of new pods (a dash for a pod without an
+/// index), the names of deleted pods, the reason why the Job finishes, and the status.
 #[derive(Debug)]
 struct SyncSummary {
     created: Vec<String>,
@@ -113,7 +113,7 @@ fn no_more_pods_run_than_may_and_than_are_needed() {
         (4, &five, 2, 0, 1),
         (0, &json!({"completions": 5, "parallelism": 0}), 2, 0, 2),
         (0, &queue, 0, 3, 0),
-        // Without a number of completions, the first success starts no more and stops none.
+        // Without `completions`, no pods are created or deleted after the first success.
         (1, &queue, 2, 0, 0),
     ] {
         let look = look(&counted(done, own.clone()), &running(active), 0);
@@ -224,7 +224,7 @@ fn a_suspension_counts_no_pod_and_begins_the_deadline_anew() {
     assert_eq!((stopped.deleted.len(), stopped.released.len()), (1, 0));
     assert_eq!((&stopped.status.start_time, stopped.status.active), (&None, Some(0)));
     assert_eq!(status::patch(&stopped.status)["startTime"], Value::Null, "it is taken away");
-    // A status that kept its start is that of an older controller.
+    // An older controller keeps `startTime` in the status of a suspended Job.
     let mut kept = stopped.status;
     kept.start_time = Some(k8s_time(0));
     job.status = Some(kept);
@@ -317,29 +317,31 @@ fn of_each_index_one_pod_stays_the_one_that_came_farthest() {
     assert_eq!(deleted, ["late", "out"]);
 }
 
-/// A Job on a server, with controllers that end at any moment and pods that meet anything.
+/// A simulated Job on a server. Its controller can stop at any moment, and its pods can finish or
+/// be deleted at any moment.
 #[derive(Debug)]
 struct JobWorld {
     job: Job,
     pods: Vec<Value>,
-    /// Uids of the pods that ended, by how.
+    /// The UIDs of the pods that succeeded and of the pods that failed.
     ended: [HashSet<String>; 2],
     second: i64,
-    /// Pods whose finalizer is gone and still shown to the present controller.
+    /// The pods whose finalizer was removed but still appears in the current controller's cache.
     released: HashSet<String>,
     made: usize,
 }
 
-/// One thing that happens next.
+/// One event in the simulation.
 #[derive(Debug, Clone, Copy)]
 enum JobEvent {
-    /// The controller looks at the Job and is stopped after so many of its calls.
+    /// The controller reconciles the Job and is stopped after `calls` API calls.
     Look { calls: usize },
-    /// The controller's cache shows what it did.
+    /// The controller's cache catches up with its writes.
     Seen,
-    /// The next one begins, or the real one takes over: nothing is remembered.
+    /// The controller restarts or kube-controller-manager takes over, so all in-memory state is
+    /// lost.
     Swap,
-    /// A running pod ends with this code.
+    /// A running pod exits with this code.
     End { pod: usize, code: i32 },
     /// Another client deletes a pod.
     Delete { pod: usize },

@@ -1,10 +1,11 @@
-//! A Job and its pods at one moment, as its controller counts them.
+//! A snapshot of a Job and its pods, classified for counting.
 //!
-//! Invariant: a pod that holds the tracking finalizer is in no counter of the Job's status yet. One
-//! without it, or whose finalizer this process has removed, is never counted again.
+//! Invariant: a pod that has the tracking finalizer is not yet included in any counter of the Job's
+//! status. A pod without the finalizer, or whose finalizer this process has removed, is never
+//! counted again.
 //!
-//! Compat: Engram's first release gave its pods no finalizer, and counted those that were left. No
-//! counter is therefore below the number of ended pods that are there.
+//! Compat: Engram's first release added no finalizer to pods and counted the pods that still
+//! existed. A counter is therefore never lower than the number of existing finished pods.
 //!
 //! Must not know: the API.
 
@@ -23,71 +24,73 @@ use super::failure_policy::{PodFailure, judge};
 use super::indexes::IndexSet;
 use super::status;
 
-/// Held by every pod of a Job until the pod's end is in the Job's status.
+/// The finalizer that every pod of a Job keeps until its result is recorded in the Job's status.
 pub(super) const FINALIZER: &str = "batch.kubernetes.io/job-tracking";
-/// A pod's completion index, as annotation and as label.
+/// The annotation and label key for a pod's completion index.
 pub(super) const INDEX: &str = "batch.kubernetes.io/job-completion-index";
-/// How often the index of a pod failed before it.
+/// The annotation that counts how often the pod's index failed before this pod was created.
 pub(super) const FAILURES: &str = "batch.kubernetes.io/job-index-failure-count";
-/// How often it failed and a policy said to ignore that.
+/// The annotation that counts the failures of the pod's index that the pod failure policy ignored.
 pub(super) const IGNORED_FAILURES: &str = "batch.kubernetes.io/job-index-ignored-failure-count";
 
-/// Whether the pod holds the finalizer.
+/// Returns whether the pod has the tracking finalizer.
 pub(super) fn has_finalizer(pod: &Pod) -> bool {
     pod.finalizers().iter().any(|finalizer| finalizer == FINALIZER)
 }
 
-/// The pod's completion index.
+/// Returns the pod's completion index.
 pub(super) fn index_of(pod: &Pod) -> Option<i32> {
     pod.annotations().get(INDEX)?.parse().ok().filter(|index| *index >= 0)
 }
 
-/// A number that an annotation of the pod gives; 0 if it gives none.
+/// Returns the count stored in an annotation of the pod, or 0 if it is missing or invalid.
 pub(super) fn count_of(pod: &Pod, annotation: &str) -> i32 {
     let count = pod.annotations().get(annotation).and_then(|count| count.parse::<i32>().ok());
     count.unwrap_or_default().max(0)
 }
 
-/// A Job and its pods at one moment.
+/// A snapshot of a Job and its pods.
 #[derive(Debug)]
 pub(super) struct JobView<'a> {
     pub(super) job: &'a Job,
     pub(super) spec: &'a JobSpec,
-    /// As the server has it, with the zeros that it leaves out.
+    /// The stored status, with the zero values that the server omits filled in.
     pub(super) status: JobStatus,
     pub(super) pods: &'a [Arc<Pod>],
-    /// Uids of the pods that are in no counter yet.
+    /// The UIDs of the pods that are not yet included in a status counter.
     tracked: HashSet<&'a str>,
-    /// Pods that run or are about to.
+    /// The pods that are pending or running.
     pub(super) active: Vec<Arc<Pod>>,
-    /// Pods on their way out that may still run.
+    /// The number of pods that are being deleted but may still be running.
     pub(super) terminating: i32,
-    /// Pods that ended and of which the status says nothing yet.
+    /// The finished pods that are not yet recorded in the status.
     pub(super) newly_succeeded: Vec<Arc<Pod>>,
     pub(super) newly_failed: Vec<Arc<Pod>>,
-    /// Successes and failures that the counters have at least: pods without a finalizer show them.
+    /// Lower bounds for the succeeded and failed counters, derived from the finished pods that have
+    /// no finalizer.
     pub(super) counted: [i32; 2],
-    /// All successes and failures that count, also those of which the status says nothing yet.
+    /// The total numbers of succeeded and failed pods, including pods that are not yet recorded in
+    /// the status.
     pub(super) succeeded: i32,
     pub(super) failed: i32,
-    /// For Jobs whose pods have indexes.
+    /// The progress of the completion indexes, if the Job is indexed.
     pub(super) indexes: Option<IndexProgress>,
 }
 
-/// How far the indexes of a Job are.
+/// The succeeded, failed and retried completion indexes of a Job.
 #[derive(Debug, Default)]
 pub(super) struct IndexProgress {
     pub(super) succeeded: IndexSet,
-    /// Those that are not tried again; only with a limit per index.
+    /// The indexes that have failed and are not retried. Set only with `backoffLimitPerIndex`.
     pub(super) failed: Option<IndexSet>,
-    /// With a limit per index, the last failed pod of each index that is to be tried again. It
-    /// keeps its finalizer until its successor is there, which takes over its count of failures.
+    /// With `backoffLimitPerIndex`, the last failed pod of each index that will be retried. The pod
+    /// keeps its finalizer until its replacement exists and has inherited its failure count.
     pub(super) retried: BTreeMap<i32, Arc<Pod>>,
 }
 
 impl<'a> JobView<'a> {
-    /// `released` are the uids of pods whose finalizer this process has removed; `pods` may still
-    /// show it.
+    /// Builds the snapshot. `released` holds the UIDs of pods whose finalizer this process has
+    /// removed, although `pods` may still show it.
     pub(super) fn of(
         job: &'a Job,
         spec: &'a JobSpec,
@@ -192,13 +195,14 @@ impl<'a> JobView<'a> {
             }
     }
 
-    /// What the pod's failure means by the Job's policy.
+    /// Evaluates the Job's pod failure policy for the pod.
     pub(super) fn failure(&self, pod: &Pod) -> PodFailure {
         judge(self.spec.pod_failure_policy.as_ref(), pod)
     }
 
-    /// Whether the pod counts as failed. A deleted pod counts at once, because its node may be gone
-    /// and never report, unless the Job says to wait for the pod to end.
+    /// Returns whether the pod counts as failed. A deleted pod counts immediately, because its node
+    /// may be gone and never report, unless the Job's replacement policy waits for the pod to
+    /// terminate.
     pub(super) fn has_failed(&self, pod: &Pod) -> bool {
         match pods::phase(pod) {
             "Failed" => true,
@@ -207,12 +211,13 @@ impl<'a> JobView<'a> {
         }
     }
 
-    /// Whether a pod is replaced only after it has ended.
+    /// Returns whether a pod is replaced only after it has fully terminated (`podReplacementPolicy:
+    /// Failed`).
     pub(super) fn waits_for_ends(&self) -> bool {
         self.spec.pod_replacement_policy.as_deref() == Some("Failed")
     }
 
-    /// Whether the pod is in no counter yet.
+    /// Returns whether the pod is not yet included in a status counter.
     pub(super) fn is_tracked(&self, pod: &Pod) -> bool {
         uid_of(pod).is_some_and(|uid| self.tracked.contains(uid))
     }
@@ -228,12 +233,12 @@ impl<'a> JobView<'a> {
         FailureStreak::default().after(&counted(false), &counted(true))
     }
 
-    /// Whether a pod with this uid is in no counter yet.
+    /// Returns whether the pod with this UID is not yet included in a status counter.
     pub(super) fn tracks(&self, uid: &str) -> bool {
         self.tracked.contains(uid)
     }
 
-    /// These pods lost their finalizer without having to be counted.
+    /// Stops tracking pods whose finalizer was removed without counting them.
     pub(super) fn untrack(&mut self, pods: &[Arc<Pod>]) {
         let uids: HashSet<_> = pods.iter().filter_map(|pod| uid_of(pod)).collect();
         self.tracked.retain(|uid| !uids.contains(uid));
@@ -243,12 +248,13 @@ impl<'a> JobView<'a> {
         self.spec.completion_mode.as_deref() == Some("Indexed")
     }
 
-    /// How many successes are wanted; 0 where the first one is enough.
+    /// Returns the required number of completions, or 0 if the first success completes the Job.
     pub(super) fn completions(&self) -> i32 {
         self.spec.completions.unwrap_or_default()
     }
 
-    /// Whether the pod counts at all: in a Job with indexes, only with one of them.
+    /// Returns whether the pod counts for the Job at all. In an indexed Job, only pods with a valid
+    /// index count.
     pub(super) fn has_place(&self, pod: &Pod) -> bool {
         !self.is_indexed() || index_of(pod).is_some_and(|index| index < self.completions())
     }
@@ -257,12 +263,13 @@ impl<'a> JobView<'a> {
         self.spec.suspend.unwrap_or_default()
     }
 
-    /// Whether the Job runs again after a suspension, and its status does not say so yet.
+    /// Returns whether the Job has been resumed but its status still reports it as suspended.
     pub(super) fn is_resuming(&self) -> bool {
         !self.is_suspended() && status::holds(&self.status, "Suspended")
     }
 
-    /// Since when the Job has run without a suspension.
+    /// Returns the time since which the Job has been running without suspension, or `None` if it is
+    /// suspended.
     pub(super) fn started(&self, now: Timestamp) -> Option<Timestamp> {
         let known = self.status.start_time.as_ref().map(|time| time.0);
         match self.is_suspended() {
@@ -281,7 +288,7 @@ fn uid_of(pod: &Pod) -> Option<&str> {
     pod.metadata.uid.as_deref()
 }
 
-/// A count of pods, as a status has it.
+/// Converts a pod count to the `i32` that status fields use.
 pub(super) fn number(count: usize) -> i32 {
     i32::try_from(count).unwrap_or(i32::MAX)
 }

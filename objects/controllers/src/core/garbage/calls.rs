@@ -1,4 +1,4 @@
-//! The garbage collector's calls: looking owners up, and carrying verdicts out.
+//! The garbage collector's API calls, which look up owners and carry out its decisions.
 
 use std::collections::HashSet;
 use std::time::Duration;
@@ -16,12 +16,13 @@ use super::graph::{FOREGROUND, ORPHAN, ObservedObject};
 use super::verdict::{GarbageVerdict, OwnerState, judge};
 use crate::pod_control::CALLS_MAX;
 
-/// An owner that is there and was not seen is looked for again after this long: its end might be
-/// missed as well.
+/// The delay before rechecking an owner that exists but has not appeared in a watch, because its
+/// deletion might be missed too.
 const UNSEEN_OWNER: Duration = Duration::from_secs(5);
 
 impl Collector {
-    /// Looks at one object and does what is to be done with it.
+    /// Examines one object and takes the required action: keeps it, removes owner references or a
+    /// finalizer, or deletes it.
     pub(super) async fn examine(&self, uid: &str) -> ReconcileResult {
         let Some(object) = self.graph.lock().get(uid) else { return Ok(None) };
         if object.leaves_dependents() {
@@ -51,7 +52,7 @@ impl Collector {
         }
     }
 
-    /// What is known of an owner, and whether its watch showed it.
+    /// Returns the state of an owner, and whether the state was known without asking the server.
     async fn look_up(
         &self,
         object: &ObservedObject,
@@ -63,7 +64,8 @@ impl Collector {
         };
         let is_misplaced = resource.namespaced && object.namespace.is_empty();
         if is_misplaced {
-            // The owner's namespace is unknown, so the object stays.
+            // A cluster-scoped object names a namespaced owner. The owner's namespace is unknown,
+            // so keep the object.
             self.complain(object, reference);
             return Ok((OwnerState::Solid, true));
         }
@@ -94,7 +96,8 @@ impl Collector {
         Ok((owner.as_ref().map_or(OwnerState::Gone, standing), false))
     }
 
-    /// Records an event about an owner in another namespace than the object, which is invalid.
+    /// Records a warning event for an invalid owner reference that points outside the object's
+    /// namespace.
     fn complain(&self, object: &ObservedObject, owner: &OwnerReference) {
         let about = ObjectReference {
             api_version: Some(object.resource.api.api_version.clone()),
@@ -129,7 +132,7 @@ impl Collector {
         if blocking.is_empty() {
             return self.remove_finalizer(owner, FOREGROUND).await;
         }
-        // Their ends wake this owner again.
+        // The owner is queued again when these dependents are deleted.
         for dependent in blocking.iter().filter(|d| !d.deleting) {
             self.enqueue(dependent.uid.clone());
         }
@@ -148,14 +151,16 @@ impl Collector {
         self.patch(object, json!({"ownerReferences": left})).await
     }
 
-    /// Patches the metadata of an object that is still as it was seen.
+    /// Patches the object's metadata, provided that the object has not changed since it was
+    /// observed.
     async fn patch(&self, object: &ObservedObject, mut metadata: Value) -> ReconcileResult {
         metadata["uid"] = json!(object.uid);
         metadata["resourceVersion"] = json!(object.version);
         let api = object.resource.objects(&self.client, &object.namespace);
         let patch = Patch::Merge(json!({"metadata": metadata}));
         let patched = api.patch(&object.name, &PatchParams::default(), &patch).await;
-        // The watch reports the result: the response may be older than its last event.
+        // Discard the response and rely on the watch, because the response may be older than the
+        // latest watch event.
         self.unless_overtaken(object, ignore_not_found(patched).map(drop))?;
         Ok(None)
     }
@@ -170,7 +175,8 @@ impl Collector {
             let mut owners = object.owners.clone();
             owners.iter_mut().for_each(|o| o.block_owner_deletion = Some(false));
             if owners != object.owners {
-                // The object is seen again with this, and then deleted.
+                // The patch causes a watch event, and the object is deleted when it is examined
+                // again.
                 return self.patch(object, json!({"ownerReferences": owners})).await;
             }
         }
@@ -188,7 +194,8 @@ impl Collector {
         Ok(None)
     }
 
-    /// A conflict means that the object changed and that its watch reports the change.
+    /// Converts a conflict into `Error::Behind`. A conflict means that the object has changed, and
+    /// its watch will report the change.
     fn unless_overtaken<T>(
         &self,
         object: &ObservedObject,

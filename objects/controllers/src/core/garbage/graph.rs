@@ -14,10 +14,10 @@ use k8s_openapi::apimachinery::pkg::apis::meta::v1::{ObjectMeta, OwnerReference}
 
 /// The finalizer of an object whose deletion waits for its dependents.
 pub(super) const FOREGROUND: &str = "foregroundDeletion";
-/// The finalizer of an object whose deletion leaves its dependents behind.
+/// The finalizer of an object whose deletion orphans its dependents.
 pub(super) const ORPHAN: &str = "orphan";
 
-/// What the graph knows of an object.
+/// The metadata that the graph stores for an object.
 #[derive(Debug, Clone)]
 pub(super) struct ObservedObject {
     pub(super) resource: Arc<ResourceType>,
@@ -31,7 +31,8 @@ pub(super) struct ObservedObject {
 }
 
 impl ObservedObject {
-    /// An object by its metadata; none if it has no uid, which no server sends.
+    /// Builds a graph node from an object's metadata. Returns `None` if the UID is missing, which
+    /// no server does.
     pub(super) fn new(resource: &Arc<ResourceType>, meta: &ObjectMeta) -> Option<Self> {
         Some(Self {
             resource: resource.clone(),
@@ -49,37 +50,39 @@ impl ObservedObject {
         self.finalizers.iter().any(|f| f == finalizer)
     }
 
-    /// Whether its deletion waits for its dependents.
+    /// Returns whether the object is in foreground deletion, and so waits for its dependents.
     pub(super) fn waits_for_dependents(&self) -> bool {
         self.deleting && self.has(FOREGROUND)
     }
 
-    /// Whether its deletion leaves its dependents behind.
+    /// Returns whether the object is being deleted with the orphan policy.
     pub(super) fn leaves_dependents(&self) -> bool {
         self.deleting && self.has(ORPHAN)
     }
 
-    /// Whether it holds up the foreground deletion of this owner.
+    /// Returns whether the object blocks the foreground deletion of this owner.
     pub(super) fn blocks(&self, owner: &str) -> bool {
         self.owners.iter().any(|o| o.uid == owner && o.block_owner_deletion == Some(true))
     }
 }
 
-/// All objects and the edges between them.
+/// All observed objects and the owner references between them.
 #[derive(Debug, Default)]
 pub(super) struct Graph {
     objects: HashMap<String, Arc<ObservedObject>>,
-    /// By owner.
+    /// The UIDs of the dependents, keyed by the owner's UID.
     dependents: HashMap<String, HashSet<String>>,
-    /// Owners that the server said are gone, with the namespace they were looked for in.
+    /// The owners that the server confirmed as absent, each with the namespace in which it was
+    /// looked up.
     gone: HashSet<(String, String)>,
 }
 
-/// So many gone owners are remembered; then all are forgotten and asked for again.
+/// The maximum number of absent owners to remember. At the limit the set is cleared, and owners are
+/// looked up again.
 const GONE_MAX: usize = 10_000;
 
 impl Graph {
-    /// An object as it is now. Returned are the uids that are to be examined.
+    /// Records the current state of an object. Returns the UIDs of the objects to examine.
     pub(super) fn observe(&mut self, object: ObservedObject) -> Vec<String> {
         let uid = object.uid.clone();
         let object = Arc::new(object);
@@ -89,7 +92,8 @@ impl Graph {
         let present: HashMap<_, _> = object.owners.iter().map(|it| (&it.uid, it)).collect();
         for owner in &owners_before {
             if present.get(&owner.uid) != Some(&owner) {
-                // It does not hold this owner up any more, or in another way.
+                // The reference was removed or changed, so the object may no longer block this
+                // owner's deletion.
                 work.extend(self.if_waiting(&owner.uid));
             }
             if !present.contains_key(&owner.uid) {
@@ -100,7 +104,7 @@ impl Graph {
             self.dependents.entry(owner.uid.clone()).or_default().insert(uid.clone());
         }
         if object.deleting {
-            // Its owners may have waited for this only.
+            // The object's owners may have been waiting only for this object.
             work.extend(object.owners.iter().filter_map(|o| self.if_waiting(&o.uid)));
             if object.waits_for_dependents() {
                 work.extend(self.dependents_of(&uid).iter().map(|d| d.uid.clone()));
@@ -114,8 +118,9 @@ impl Graph {
         work
     }
 
-    /// An object is no longer listed. Returned are the uids that are to be examined. It counts as
-    /// gone only once a get confirms that: a list also leaves out what the server cannot read.
+    /// Removes an object that is no longer listed. Returns the UIDs of the objects to examine. The
+    /// object counts as absent only once a GET confirms it, because a list also omits objects that
+    /// the server cannot read.
     pub(super) fn remove(&mut self, uid: &str) -> Vec<String> {
         let mut work = self.dependents.get(uid).cloned().map(Vec::from_iter).unwrap_or_default();
         if let Some(object) = self.objects.remove(uid) {
@@ -127,18 +132,18 @@ impl Graph {
         work
     }
 
-    /// The object of this uid, if it was seen.
+    /// Returns the object with this UID, if it has been observed.
     pub(super) fn get(&self, uid: &str) -> Option<Arc<ObservedObject>> {
         self.objects.get(uid).cloned()
     }
 
-    /// All that name this uid as an owner.
+    /// Returns all objects that name this UID as an owner.
     pub(super) fn dependents_of(&self, uid: &str) -> Vec<Arc<ObservedObject>> {
         let uids = self.dependents.get(uid).into_iter().flatten();
         uids.filter_map(|uid| self.objects.get(uid).cloned()).collect()
     }
 
-    /// The server said that no such object is in this namespace.
+    /// Records that the server confirmed that the namespace has no object with this UID.
     pub(super) fn note_gone(&mut self, uid: &str, namespace: &str) {
         if self.gone.len() >= GONE_MAX {
             self.gone.clear();
@@ -146,12 +151,13 @@ impl Graph {
         self.gone.insert((uid.to_owned(), namespace.to_owned()));
     }
 
-    /// Whether the server said so.
+    /// Returns whether the server confirmed that the namespace has no object with this UID.
     pub(super) fn is_gone(&self, uid: &str, namespace: &str) -> bool {
         self.gone.contains(&(uid.to_owned(), namespace.to_owned()))
     }
 
-    /// Whether the owner was seen where it may be, and stays.
+    /// Returns whether the owner has been observed in a valid namespace for the dependent and is
+    /// not being deleted.
     fn is_solid(&self, owner: &OwnerReference, namespace: &str) -> bool {
         self.objects.get(&owner.uid).is_some_and(|seen| {
             let within_reach = seen.namespace.is_empty() || seen.namespace == namespace;

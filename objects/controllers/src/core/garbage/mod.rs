@@ -1,12 +1,13 @@
-//! The garbage collector: deletes what lost its last owner, and lets owners go in the order that
-//! their deletion asks for.
+//! The garbage collector. It deletes objects that have lost their last owner, and completes the
+//! deletion of owners according to their propagation policy.
 //!
-//! Invariants: an owner counts as gone only when the server itself said so, or its deletion was
-//! seen; the graph of the caches alone never condemns. Every deletion names the uid and the
-//! resourceVersion it was decided on. Uids never come back, so that a gone owner stays gone.
+//! Invariants: an owner counts as absent only if the server confirmed that or its deletion was
+//! observed; the cached graph alone never causes a deletion. Every deletion has preconditions on
+//! the UID and resourceVersion on which it was decided. UIDs are never reused, so an absent owner
+//! stays absent.
 //!
-//! One watch of metadata per resource that can be listed, watched and deleted; resources that other
-//! controllers watch are shared with them.
+//! There is one metadata watch per resource that supports list, watch and delete. Watches that
+//! other controllers already run are shared.
 
 mod calls;
 mod graph;
@@ -31,12 +32,13 @@ use tokio_util::sync::CancellationToken;
 
 use graph::{Graph, ObservedObject};
 
-/// How often it is looked for new resources. Compat: as kube-controller-manager does.
+/// The interval at which discovery is repeated to find new resources. Compat: the same as in
+/// kube-controller-manager.
 const REDISCOVERY: Duration = Duration::from_secs(30);
-/// After this long work begins though some resource could not be listed.
+/// The timeout after which collection starts even if some resources could not be listed.
 const PATIENCE: Duration = Duration::from_secs(30);
 
-/// Runs until shutdown.
+/// Runs the garbage collector until shutdown.
 pub async fn run(context: Context) {
     let collector = Arc::new(Collector {
         client: context.client.clone(),
@@ -52,7 +54,8 @@ pub async fn run(context: Context) {
     }
     let discover = rediscover(monitors, context.shutdown.clone());
 
-    // As many as kube-controller-manager: most of the time is spent waiting for the server.
+    // Use as many workers as kube-controller-manager, because most of the time is spent waiting for
+    // the server.
     let workers = context.workers * 4;
     let work = reconcile_keys(
         &context,
@@ -78,7 +81,8 @@ async fn rediscover(monitors: monitors::Monitors, shutdown: CancellationToken) {
     }
 }
 
-/// The resource of an object or of an owner, by group and kind: a version is only a view.
+/// The API group and kind that identify the resource of an object or owner. The version is omitted,
+/// because all versions show the same objects.
 type GroupKind = (String, String);
 
 struct Collector {
@@ -86,7 +90,7 @@ struct Collector {
     recorder: Recorder,
     resources: RwLock<HashMap<GroupKind, Arc<ResourceType>>>,
     graph: Mutex<Graph>,
-    /// The name in each key is the object's uid.
+    /// The queue of objects to examine. The name in each key is the object's UID.
     queue: Queue<ObjectKey>,
 }
 

@@ -17,7 +17,7 @@ use tokio_util::sync::CancellationToken;
 use super::Collector;
 use super::graph::ObservedObject;
 
-/// The verbs without which a resource cannot be collected.
+/// The verbs that a resource must support to be garbage collected.
 const NEEDED: [&str; 3] = ["list", "watch", "delete"];
 
 /// One watched resource.
@@ -37,8 +37,8 @@ impl Monitors {
         Self { context, collector, running: Mutex::default() }
     }
 
-    /// Discovers until that succeeds once, and waits for all watches, but not for ever: one
-    /// resource that cannot be listed must not keep all garbage lying.
+    /// Retries discovery until it succeeds, then waits for all watches to sync. The wait has a
+    /// timeout, so that one resource that cannot be listed does not block all garbage collection.
     pub(super) async fn start(&self, patience: Duration) {
         let mut pause = Duration::from_millis(50);
         while let Err(error) = self.discover().await {
@@ -49,7 +49,7 @@ impl Monitors {
         let waits: Vec<_> = self.running.lock().values().map(|m| m.synced.clone()).collect();
         let all = async {
             for mut synced in waits {
-                // A monitor that is gone is not waited for.
+                // Do not wait for a monitor that has stopped.
                 let _ = synced.wait_for(|done| *done).await;
             }
         };
@@ -58,7 +58,7 @@ impl Monitors {
         }
     }
 
-    /// Starts watches of new resources and stops those of resources that are no more.
+    /// Starts watches for new resources and stops the watches of removed resources.
     pub(super) async fn discover(&self) -> Result<(), kube::Error> {
         let resources = discover(&self.context.client).await?;
         let mut known = HashMap::new();
@@ -88,7 +88,8 @@ impl Monitors {
     fn monitor(&self, resource: Arc<ResourceType>) -> Monitor {
         let stop = self.context.shutdown.child_token();
         let (done, synced) = watch::channel(false);
-        // Controllers ask for their informers when they start, long before discovery has answered.
+        // Controllers request their informers at startup, long before discovery completes, so any
+        // shared cache already exists.
         match self.context.informers.running(&resource.api.group, &resource.api.plural) {
             Some(cache) => self.share(cache, resource, done),
             None => self.watch(resource, stop.clone(), done),
@@ -139,8 +140,8 @@ impl Monitors {
     }
 }
 
-/// Takes an update of a watch of its own; `seen` are the uids of the resource, so that a restart
-/// shows which are gone.
+/// Applies an update from a watch that is not shared. `seen` holds the resource's known UIDs, so
+/// that deleted objects can be detected when the watch restarts.
 fn take(
     collector: &Collector,
     resource: &Arc<ResourceType>,

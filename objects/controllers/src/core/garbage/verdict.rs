@@ -1,34 +1,36 @@
-//! What is to be done with an object, by what is known of its owners.
+//! Decides what the garbage collector does with an object, based on the state of its owners.
 //!
-//! Must not know: how owners are looked up, nor how a verdict is carried out.
+//! Must not know: how owners are looked up, or how a decision is carried out.
 
 use super::graph::ObservedObject;
 use kube::api::PropagationPolicy;
 
-/// What is known of one owner.
+/// The state of one owner of an object.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum OwnerState {
-    /// It is there and stays.
+    /// The owner exists and is not waiting for its dependents to be deleted.
     Solid,
-    /// It is there and waits for its dependents to go.
+    /// The owner is in foreground deletion and waits for its dependents to be deleted.
     Waiting,
-    /// It is not there.
+    /// The owner does not exist.
     Gone,
 }
 
-/// What is to be done.
+/// The action that the garbage collector takes on an object.
 #[derive(Debug, PartialEq)]
 pub(super) enum GarbageVerdict {
-    /// Nothing.
+    /// Leave the object unchanged.
     Keep,
-    /// The references to these owners (uids) go, the object stays.
+    /// Keep the object, but remove its references to the owners with these UIDs.
     Drop(Vec<String>),
-    /// The object goes; in a cycle it must stop holding up its owners first.
+    /// Delete the object. If `unblock` is set, first clear its `blockOwnerDeletion` flags to break
+    /// a cycle.
     Delete { policy: PropagationPolicy, unblock: bool },
 }
 
-/// Judges an object that is not being deleted. `owners` are in the order of its references;
-/// `in_cycle`: some dependent of the object itself waits for its own dependents.
+/// Decides the action for an object that is not being deleted. `owners` is in the order of the
+/// object's owner references. `in_cycle` is true if a dependent of the object is itself waiting for
+/// its own dependents.
 pub(super) fn judge(
     object: &ObservedObject,
     owners: &[OwnerState],

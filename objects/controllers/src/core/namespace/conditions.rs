@@ -1,4 +1,4 @@
-//! The conditions that a namespace shows on its way out.
+//! The status conditions of a terminating namespace.
 //!
 //! Compat: types, reasons and messages are those of Kubernetes.
 
@@ -10,7 +10,7 @@ use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 
 use super::contents::RemainingContents;
 
-/// Type, and reason and message when all is well.
+/// Each condition type, with the reason and message that it has when there is no problem.
 const WELL: [(&str, &str, &str); 5] = [
     (
         "NamespaceDeletionDiscoveryFailure",
@@ -35,7 +35,7 @@ const WELL: [(&str, &str, &str); 5] = [
     ),
 ];
 
-/// The conditions after a round; those of other types stay.
+/// Computes the conditions after one deletion pass. Conditions of other types are kept.
 pub(super) fn of(
     before: &[NamespaceCondition],
     left: &RemainingContents,

@@ -1,4 +1,4 @@
-//! Deletes what is in a namespace and counts what is left.
+//! Deletes the objects in a namespace and counts those that remain.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -8,30 +8,31 @@ use controller_runtime::error::{ignore_not_found, is_not_found, message_of, stat
 use kube::api::{DeleteParams, ListParams};
 use kube::{Client, ResourceExt};
 
-/// What a round of deleting left behind.
+/// The content that remains in a namespace after one deletion pass.
 #[derive(Debug, Default)]
 pub(super) struct RemainingContents {
-    /// Objects, by resource as `plural.group`.
+    /// The number of remaining objects per resource, keyed by `plural.group`.
     pub(super) objects: BTreeMap<String, usize>,
-    /// Objects held back, by finalizer.
+    /// The number of remaining objects per finalizer.
     pub(super) finalizers: BTreeMap<String, usize>,
-    /// What could not be deleted or looked at.
+    /// The errors for resources that could not be deleted or listed.
     pub(super) errors: Vec<String>,
-    /// The resources could not be discovered.
+    /// The error message if resource discovery failed.
     pub(super) undiscovered: Option<String>,
 }
 
 impl RemainingContents {
-    /// Whether the namespace is known to be empty.
+    /// Returns whether the namespace is known to be empty.
     pub(super) fn is_empty(&self) -> bool {
         self.objects.is_empty() && self.errors.is_empty() && self.undiscovered.is_none()
     }
 }
 
-/// Deletes all contents of a namespace, and nothing but the pods while there are pods.
+/// Deletes all content of a namespace. Other resources are deleted only once no pods remain.
 pub(super) async fn delete(client: &Client, namespace: &str) -> RemainingContents {
     let mut left = RemainingContents::default();
-    // Order: a server that goes or comes back meanwhile is stale before or after the discovery.
+    // Order: check for stale API groups both before and after discovery, so that an aggregated
+    // server that goes down or comes back in between is noticed.
     let before = discovery_failure(client).await;
     let resources = match discover(client).await {
         Ok(resources) => resources,
@@ -57,7 +58,7 @@ pub(super) async fn delete(client: &Client, namespace: &str) -> RemainingContent
     left
 }
 
-/// Why some resources are unknown, in Kubernetes' words.
+/// Returns Kubernetes' error message if discovery is incomplete for some API groups.
 async fn discovery_failure(client: &Client) -> Option<String> {
     let stale = match stale_versions(client).await {
         Ok(stale) if stale.is_empty() => return None,
@@ -88,13 +89,14 @@ async fn delete_all(
                 }
             }
         }
-        // The resource went away since it was discovered, and its objects with it.
+        // The resource was removed after it was discovered, and its objects were removed with it.
         Err(error) if is_not_found(&error) => {}
         Err(error) => left.errors.push(format!("{}: {}", resource.dotted(), message_of(&error))),
     }
 }
 
-/// The finalizers of each object that is left.
+/// Deletes all objects of one resource in the namespace. Returns the finalizers of each remaining
+/// object.
 async fn try_delete_all(
     client: &Client,
     namespace: &str,

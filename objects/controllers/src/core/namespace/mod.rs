@@ -1,9 +1,9 @@
-//! The end of a namespace: everything in it is deleted, pods first; when nothing is left the
-//! namespace loses its finalizer.
+//! The namespace controller. It deletes everything in a terminating namespace, pods first, and
+//! removes the namespace's finalizer once nothing remains.
 //!
-//! Invariants: the finalizer goes only after a look at every resource that the server has found
-//! nothing; a resource that could not be looked at counts as not empty. Pods go before anything
-//! that they may need.
+//! Invariants: the finalizer is removed only after every resource that the server has was checked
+//! and found empty. A resource that could not be checked counts as not empty. Pods are deleted
+//! before any object that they may need.
 
 mod conditions;
 mod contents;
@@ -27,12 +27,12 @@ use kube::api::PostParams;
 use kube::{Client, Resource, ResourceExt};
 use serde_json::json;
 
-/// The finalizer that stands for the contents.
+/// The finalizer that keeps a namespace until its content is deleted.
 const FINALIZER: &str = "kubernetes";
-/// The longest wait for contents whose end is not heard of.
+/// The maximum delay before rechecking a namespace for content whose deletion is not watched.
 const LOOK_AGAIN_MAX: Duration = Duration::from_secs(15);
 
-/// Runs until shutdown.
+/// Runs the namespace controller until shutdown.
 pub async fn run(context: Context) {
     let controller = Arc::new(Namespaces {
         clock: context.clock,
@@ -68,7 +68,8 @@ struct Namespaces {
 }
 
 impl Namespaces {
-    /// The last pod's end is what a namespace waits for most.
+    /// Queues a terminating namespace when its last pod is deleted, because pods are what a
+    /// namespace usually waits for.
     fn pod_changed(&self, change: &Change<Pod>) {
         let Change::Deleted(pod) = change else { return };
         let namespace = pod.namespace().unwrap_or_default();
@@ -98,7 +99,8 @@ impl Namespaces {
         Ok(Some(self.look_again_after(&namespace)))
     }
 
-    /// Soon at first, later the longer it takes. The last pod's end triggers a pass anyway.
+    /// Returns the delay before the next deletion pass, which grows the longer the namespace has
+    /// been terminating. The deletion of the last pod triggers a pass regardless.
     fn look_again_after(&self, namespace: &Namespace) -> Duration {
         let since =
             namespace.meta().deletion_timestamp.as_ref().map_or(Timestamp::UNIX_EPOCH, |t| t.0);
@@ -130,7 +132,7 @@ impl Namespaces {
     async fn finalize(&self, namespace: &Namespace) -> Result<(), Error> {
         let api = Api::<Namespace>::all(self.client.clone());
         let name = namespace.name_any();
-        // Read anew: the conditions were just written.
+        // Read the namespace again, because its conditions were just written.
         let Some(mut live) = api.get_opt(&name).await? else { return Ok(()) };
         if live.meta().uid != namespace.meta().uid {
             return Ok(());

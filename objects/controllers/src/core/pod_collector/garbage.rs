@@ -1,4 +1,4 @@
-//! Which pods are garbage, beside those of nodes that are gone.
+//! Decides which pods are garbage, apart from the pods of deleted nodes.
 //!
 //! Must not know: the API.
 
@@ -11,7 +11,8 @@ use k8s_openapi::api::core::v1::{Node, Pod};
 
 const OUT_OF_SERVICE: &str = "node.kubernetes.io/out-of-service";
 
-/// Whether the node is tainted as out of service (nothing runs on it any more) and is not ready.
+/// Returns whether the node is not ready and has the out-of-service taint, which declares that
+/// nothing runs on it.
 pub(super) fn is_out_of_service(node: &Node) -> bool {
     let taints = node.spec.as_ref().and_then(|spec| spec.taints.as_deref()).unwrap_or_default();
     let conditions = node.status.as_ref().and_then(|status| status.conditions.as_deref());
@@ -20,8 +21,8 @@ pub(super) fn is_out_of_service(node: &Node) -> bool {
         && ready.is_none_or(|ready| ready.status != "True")
 }
 
-/// Whether a deleted pod would stay for ever: it has no node, `node` is out of service, or the API
-/// server failed between marking the pod and removing it.
+/// Returns whether a terminating pod would never be removed: it has no node, `node` is out of
+/// service, or the API server failed between marking the pod as deleted and removing it.
 pub(super) fn is_stranded(pod: &Pod, node: Option<&Node>) -> bool {
     if !is_being_deleted(&pod.metadata) {
         return false;
@@ -32,13 +33,13 @@ pub(super) fn is_stranded(pod: &Pod, node: Option<&Node>) -> bool {
     pods::node_name(pod).is_none() || node.is_some_and(is_out_of_service)
 }
 
-/// Whether the pod has finished and has no grace period left.
+/// Returns whether the pod has finished and its deletion grace period is zero.
 fn is_ended(pod: &Pod) -> bool {
     pods::is_finished(pod) && pod.metadata.deletion_grace_period_seconds == Some(0)
 }
 
-/// The finished pods beyond the `most` that are kept, 0 for all of them: first those that their
-/// nodes drove away, as no controller counts them, then the oldest.
+/// Returns the finished pods to delete so that at most `most` remain; 0 keeps all pods. Evicted
+/// pods are chosen first, because no controller counts them, and then the oldest.
 pub(super) fn surplus(pods: &[Arc<Pod>], most: usize) -> Vec<Arc<Pod>> {
     let is_there = |pod: &&Arc<Pod>| !is_being_deleted(&pod.metadata);
     let finished = pods.iter().filter(|pod| pods::is_finished(pod));

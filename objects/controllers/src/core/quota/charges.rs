@@ -1,5 +1,5 @@
-//! What the API server charged to quotas a moment ago. The objects may not be seen yet, so that a
-//! count misses them.
+//! Tracks the usage that the API server recently charged to quotas. The charged objects may not be
+//! in the caches yet, so a recount can miss them.
 
 use std::collections::HashMap;
 use std::time::Duration;
@@ -9,18 +9,18 @@ use parking_lot::Mutex;
 use tokio::time::Instant;
 use values::usage::Amounts;
 
-/// How long it may take until an object is seen after its quota was charged.
+/// The maximum expected delay between a quota charge and the charged object appearing in the cache.
 pub(super) const UNTIL_SEEN: Duration = Duration::from_secs(1);
 
-/// The recent charges by quota.
+/// The recent charges of each quota.
 #[derive(Debug, Default)]
 pub(super) struct RecentCharges {
     by: Mutex<HashMap<ObjectKey, Vec<(Instant, Amounts)>>>,
 }
 
 impl RecentCharges {
-    /// Notes that the use of a quota changed, and by how much it grew; says whether this is the
-    /// only recent change.
+    /// Records that a quota's usage changed, and by how much it grew. Returns whether this is the
+    /// quota's only recent change.
     pub(super) fn note(&self, quota: &ObjectKey, growth: Amounts) -> bool {
         let mut by = self.by.lock();
         let charges = by.entry(quota.clone()).or_default();
@@ -29,7 +29,8 @@ impl RecentCharges {
         charges.len() == 1
     }
 
-    /// The sum of a quota's recent charges; none if its use did not change.
+    /// Returns the sum of a quota's recent charges, or `None` if its usage has not changed
+    /// recently.
     pub(super) fn of(&self, quota: &ObjectKey) -> Option<Amounts> {
         let mut by = self.by.lock();
         let charges = by.get_mut(quota)?;
@@ -44,8 +45,8 @@ impl RecentCharges {
     }
 }
 
-/// Puts what was counted into what a quota shows as used. It is lowered by no more than is certain:
-/// a recent charge may be for an object that was not counted.
+/// Updates a quota's `used` amounts from a recount. An amount is never lowered below the count plus
+/// the recent charges, because a recent charge may be for an object that the recount missed.
 pub(super) fn put_counted(used: &mut Amounts, counted: &Amounts, recent: &Amounts) {
     for (name, amount) in counted.iter() {
         let mut most = amount.clone();
@@ -53,7 +54,7 @@ pub(super) fn put_counted(used: &mut Amounts, counted: &Amounts, recent: &Amount
             most += charge;
         }
         match used.get(name) {
-            // What is shown may be wrong by less than that.
+            // Keep the reported amount, because recent charges can explain the difference.
             Some(shown) if shown > amount && *shown <= most => {}
             Some(shown) if *shown > most => used.set(name, most),
             _ => used.set(name, amount.clone()),
@@ -73,7 +74,8 @@ mod tests {
 
     #[test]
     fn a_charge_stays_until_its_object_must_be_here() {
-        // Shown, counted, charged a moment ago, and what is shown then.
+        // Each row has the reported usage, the counted usage, the recent charges, and the expected
+        // new usage.
         let table = [(5, 3, 0, 3), (5, 3, 1, 4), (5, 3, 2, 5), (5, 3, 9, 5), (3, 5, 1, 5)];
         for (shown, counted, recent, wanted) in table {
             let mut used = pods(shown);

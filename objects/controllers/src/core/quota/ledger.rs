@@ -1,7 +1,7 @@
-//! Running sums of what the objects of one kind use of each quota.
+//! Keeps running totals of how much of each quota the objects of one kind use.
 //!
-//! Invariant: a namespace is read once for each spec of a quota. After that only the objects that
-//! changed are measured, and those that are being deleted, whose use ends with time.
+//! Invariant: a namespace is scanned once per version of a quota's spec. After that, only changed
+//! objects are measured again, along with terminating objects, whose usage expires with time.
 
 use std::collections::{HashMap, HashSet};
 use std::sync::Arc;
@@ -15,13 +15,14 @@ use serde_json::Value;
 use values::quantity::Quantity;
 use values::usage::Amounts;
 
-/// By namespace and quota, the names of the objects to measure again.
+/// The names of the objects to measure again, keyed by namespace and quota name.
 type StaleNames = HashMap<String, HashMap<String, HashSet<String>>>;
 
 pub(super) struct UsageLedger<K> {
     pub(super) objects: Informer<K>,
     stale: Arc<Mutex<StaleNames>>,
-    /// A quota has one worker at a time, which takes the entry out while it measures.
+    /// The running total of each quota. Only one worker handles a quota at a time, and it removes
+    /// the entry while it measures.
     sums: Mutex<HashMap<ObjectKey, UsageSum>>,
 }
 
@@ -29,13 +30,14 @@ pub(super) struct UsageLedger<K> {
 struct UsageSum {
     spec: Value,
     by_object: HashMap<String, Vec<(String, Quantity)>>,
-    /// Amounts such as `1G`, and amounts such as `1Gi`. They are kept apart, so that a sum is not
-    /// printed in the units of an object that is gone.
+    /// Separate totals for decimal amounts such as `1G` and binary amounts such as `1Gi`, so that a
+    /// sum is not printed in the units of a deleted object.
     totals: [Amounts; 2],
 }
 
 impl<K: InformerKind> UsageLedger<K> {
-    /// Order: before the handlers that queue quotas are subscribed.
+    /// Creates a ledger that tracks changes to the objects. Order: call this before subscribing the
+    /// handlers that queue quotas.
     pub(super) fn new(objects: Informer<K>) -> Self {
         let stale = Arc::<Mutex<StaleNames>>::default();
         let target = stale.clone();
@@ -49,7 +51,7 @@ impl<K: InformerKind> UsageLedger<K> {
         Self { objects, stale, sums: Mutex::default() }
     }
 
-    /// The sum of `measure` over the namespace of the quota.
+    /// Returns the sum of `measure` over all objects in the quota's namespace.
     pub(super) fn total(
         &self,
         quota: &ObjectKey,

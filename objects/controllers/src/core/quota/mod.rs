@@ -1,12 +1,13 @@
-//! Fills the status of ResourceQuotas: what may be used, and what is.
+//! The resource quota controller, which writes the hard limits and the current usage to the status
+//! of each ResourceQuota.
 //!
-//! The API server charges a quota for what is created. This controller counts anew when something
-//! goes, when the quota changes, and now and then.
+//! The API server charges a quota when an object is created. This controller recounts when an
+//! object is removed, when the quota changes, and periodically.
 //!
-//! Invariants: a status is written only over the version of the quota that it was made from, so
-//! that no charge is forgotten; a charge whose object is not seen yet stays.
+//! Invariants: a status is written only if the quota still has the version from which the status
+//! was computed, so no charge is lost. A charge is kept while its object is not in the cache yet.
 //!
-//! *Source*: kube-controller-manager 1.37: what is counted, and when.
+//! *Source*: kube-controller-manager 1.37, for what is counted and when.
 
 mod charges;
 mod ledger;
@@ -38,12 +39,13 @@ use charges::{RecentCharges, UNTIL_SEEN};
 use ledger::UsageLedger;
 use numbers::ObjectNumbers;
 
-/// Objects of one namespace come and go together: its quotas rest this long between two looks.
+/// The minimum interval between two recounts of a quota. It batches changes, because the objects of
+/// a namespace tend to change together.
 const PACE: Duration = Duration::from_millis(200);
-/// How often everything is counted anew. Compat: as kube-controller-manager does.
+/// The interval at which all quotas are recounted. Compat: the same as in kube-controller-manager.
 const RECOUNT: Duration = Duration::from_secs(300);
 
-/// Runs until shutdown.
+/// Runs the resource quota controller until shutdown.
 pub async fn run(context: Context) {
     let wake = QuotaWaker { quotas: context.informer(), queue: Queue::paced(PACE) };
     let controller = Arc::new(QuotaCounter {
@@ -88,7 +90,7 @@ pub async fn run(context: Context) {
     tokio::join!(quotas, recount);
 }
 
-/// Asks for quotas to be looked at. Cheap to clone.
+/// A handle that queues quotas for recounting. It is cheap to clone.
 #[derive(Clone)]
 struct QuotaWaker {
     quotas: Informer<ResourceQuota>,
@@ -105,7 +107,8 @@ impl QuotaWaker {
         quotas.iter().for_each(|quota| self.queue.add(ObjectKey::of(&**quota)));
     }
 
-    /// Looks at the quotas of a namespace when an object of it is gone or uses less.
+    /// Queues the quotas of a namespace whenever one of these objects in it is deleted or may use
+    /// less.
     fn follow<K: InformerKind>(
         &self,
         objects: &Informer<K>,
@@ -130,7 +133,7 @@ impl QuotaWaker {
     }
 }
 
-/// Whether a change of a pod may free something, or move it from one quota to another.
+/// Returns whether a pod update may free resources or move the pod to a different quota scope.
 fn pod_uses_less(old: &Pod, new: &Pod) -> bool {
     let is_over = |pod: &Pod| {
         let phase = pod.status.as_ref().and_then(|status| status.phase.as_deref());
@@ -170,7 +173,8 @@ impl QuotaCounter {
         }
         let used = |quota: &ResourceQuota| Amounts::of_json(&json(&quota.status)["used"]);
         let (before, now) = (used(old), used(new));
-        // Order: a second look comes when the object that was charged for must be here.
+        // Order: schedule another recount for the time by which the charged object must be in the
+        // cache.
         if before != now && self.recent.note(&key, now.growth_from(&before)) {
             self.wake.queue.add_after(key, UNTIL_SEEN);
         }
@@ -187,7 +191,8 @@ impl QuotaCounter {
         let hard = Amounts::of_json(&spec["hard"]);
         let shown = Amounts::of_json(&status["used"]);
         let counted = self.count(key, &spec, &hard).await?;
-        // Order: after the quota was read, so that each charge in it is among them.
+        // Order: read the recent charges after the quota, so that they include every charge in that
+        // copy of the quota.
         let recent = self.recent.of(key);
         let mut used = shown.only(|name| hard.get(name).is_some());
         charges::put_counted(&mut used, &counted, recent.as_ref().unwrap_or(&Amounts::default()));
@@ -197,7 +202,8 @@ impl QuotaCounter {
         Ok(recent.map(|_| UNTIL_SEEN))
     }
 
-    /// What is used of what a quota limits; without what is not known yet.
+    /// Counts the usage of the resources that a quota limits. Resources whose usage is not known
+    /// yet are omitted.
     async fn count(
         &self,
         quota: &ObjectKey,
@@ -226,7 +232,8 @@ impl QuotaCounter {
         Ok(used)
     }
 
-    /// Only quotas of devices wait for these informers: older API servers do not serve their kinds.
+    /// Counts the devices that ResourceClaims use. Only quotas that limit devices wait for these
+    /// informers, because older API servers do not serve these kinds.
     fn count_devices(&self, look: &QuotaLook<'_>) -> Result<Amounts, Error> {
         let classes: Vec<_> =
             self.device_classes.list().iter().map(|class| json(&**class)).collect();
@@ -270,17 +277,17 @@ impl QuotaCounter {
     }
 }
 
-/// A look at the objects of a namespace on behalf of a quota.
+/// The inputs for counting the usage of one quota in its namespace.
 struct QuotaLook<'a> {
     quota: &'a ObjectKey,
-    /// The quota's.
+    /// The quota's spec.
     spec: &'a Value,
     hard: &'a Amounts,
     now: Timestamp,
 }
 
 impl QuotaLook<'_> {
-    /// What the objects of a core resource use of what the quota limits.
+    /// Returns how much of the quota's limited resources the objects of one core resource use.
     fn sum<K: InformerKind + Serialize>(&self, resource: &str, ledger: &UsageLedger<K>) -> Amounts {
         let Some(measure) = QuotaMeasure::of("", resource) else { return Amounts::default() };
         let limited = self.hard.only(|name| measure.goes_by(name));
@@ -299,7 +306,7 @@ impl QuotaLook<'_> {
     }
 }
 
-/// What an object looks like to those who know no types.
+/// Converts a typed object to untyped JSON.
 fn json(object: &impl Serialize) -> Value {
     serde_json::to_value(object).unwrap_or_default()
 }

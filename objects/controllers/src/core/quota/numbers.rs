@@ -1,6 +1,7 @@
-//! How many objects of a resource each namespace has, for resources that quotas only count.
+//! Counts objects per namespace, for resources that quotas limit only by object count.
 //!
-//! Invariant: nothing is watched before a quota counts it, and then only its metadata.
+//! Invariant: a resource is not watched until a quota counts it, and then only its metadata is
+//! watched.
 
 use std::collections::{HashMap, HashSet};
 use std::sync::Arc;
@@ -17,26 +18,26 @@ use tokio::time::Instant;
 
 use super::QuotaWaker;
 
-/// For so long a resource that the server does not have is not looked for again.
+/// How long to wait before repeating discovery for a resource that the server does not have.
 const REDISCOVERY: Duration = Duration::from_secs(30);
-/// After this long a quota is filled without a resource that cannot be listed.
+/// The timeout after which a quota's status is written without a resource that cannot be listed.
 const PATIENCE: Duration = Duration::from_secs(10);
 
-/// The resources of the server, by their dotted names.
+/// The server's resources, keyed by `plural.group`.
 pub(super) type ServedResources = HashMap<String, Arc<ResourceType>>;
 
-/// The numbers of objects.
+/// The object counts of the resources that quotas limit by count.
 pub(super) struct ObjectNumbers {
     context: Context,
     wake: QuotaWaker,
-    /// By the dotted name of the resource.
+    /// The state of each counted resource, keyed by `plural.group`.
     resources: Mutex<HashMap<String, CountedResource>>,
 }
 
 enum CountedResource {
-    /// The server did not have it then.
+    /// The server did not have the resource at this time.
     Missing(Instant),
-    /// It is watched since then.
+    /// The resource has been watched since this time.
     Watched(Instant, Arc<Mutex<ObjectNames>>),
 }
 
@@ -45,11 +46,10 @@ impl ObjectNumbers {
         Self { context, wake, resources: Mutex::default() }
     }
 
-    /// How many objects of a resource a namespace has; none if that cannot be known. `served` keeps
-    /// the result of a discovery for the other resources of the same quota.
+    /// Returns the number of objects of a resource in a namespace, or `None` if it cannot be
+    /// determined. `served` caches the discovery result for the other resources of the same quota.
     ///
-    /// # Errors
-    /// The server was not reached, or has not listed them yet.
+    /// # Errors Fails if the server is unreachable or the objects have not been listed yet.
     pub(super) async fn of(
         &self,
         group: &str,
@@ -83,7 +83,7 @@ impl ObjectNumbers {
             resources.insert(dotted, CountedResource::Missing(now));
             return Ok(None);
         };
-        // Another worker may have begun meanwhile.
+        // Another worker may have started the watch in the meantime.
         if !matches!(resources.get(&dotted), Some(CountedResource::Watched(..))) {
             let watched = CountedResource::Watched(now, self.watch(resource));
             resources.insert(dotted.clone(), watched);
@@ -109,7 +109,7 @@ impl ObjectNumbers {
     }
 }
 
-/// The quotas that a change may free something of.
+/// The quotas to recount because a change may have freed some of their usage.
 #[derive(Debug, PartialEq, Eq)]
 enum QuotasToWake {
     None,
@@ -117,7 +117,7 @@ enum QuotasToWake {
     All,
 }
 
-/// The names of a resource's objects by namespace.
+/// The names of a resource's objects, grouped by namespace.
 #[derive(Debug, Default)]
 struct ObjectNames {
     is_synced: bool,

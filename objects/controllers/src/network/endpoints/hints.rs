@@ -1,7 +1,8 @@
-//! Hints tell kube-proxy which endpoints the clients of a zone or node should use.
+//! Computes topology hints, which tell kube-proxy which endpoints the clients in a zone or on a
+//! node should use.
 //!
-//! `trafficDistribution` keeps traffic where it is. The annotation `topology-mode: Auto` wins over
-//! it and gives each zone endpoints in proportion to its CPUs.
+//! `trafficDistribution` keeps traffic in the client's zone or node. The annotation `topology-mode:
+//! Auto` takes precedence and gives each zone endpoints in proportion to its CPUs.
 //!
 //! *Source*: KEP-4444 and KEP-2433.
 
@@ -12,7 +13,7 @@ use k8s_openapi::api::discovery::v1::{Endpoint, EndpointHints, ForNode, ForZone}
 use kube::ResourceExt;
 use values::quantity::Amount;
 
-/// An endpoint may get this much of the average load.
+/// The maximum load of an endpoint, as a multiple of the average load.
 const OVERLOAD_MAX: f64 = 1.2;
 
 pub(super) fn zone(node: &Node) -> Option<&String> {
@@ -47,8 +48,8 @@ fn hints(zone: Option<String>, node: Option<String>) -> Option<EndpointHints> {
     })
 }
 
-/// The CPUs of the ready worker nodes, in thousandths. Nodes that name no zone or no CPUs count
-/// under the empty name.
+/// The allocatable CPU of the ready worker nodes per zone, in millicores. Nodes without a zone or
+/// without CPU are counted under the empty zone name.
 #[derive(Debug, Default)]
 pub(super) struct ZoneCapacities {
     by_node: HashMap<String, (String, i128)>,
@@ -56,7 +57,8 @@ pub(super) struct ZoneCapacities {
 }
 
 impl ZoneCapacities {
-    /// Returns whether a capacity changed.
+    /// Updates the capacity of a node, or removes the node if `node` is `None`. Returns whether any
+    /// capacity changed.
     pub(super) fn set_node(&mut self, name: &str, node: Option<&Node>) -> bool {
         let new = node.and_then(capacity);
         if self.by_node.get(name) == new.as_ref() {
@@ -73,7 +75,8 @@ impl ZoneCapacities {
         true
     }
 
-    /// Assigns each endpoint to a zone, its own where possible. *Errors*: why there are no hints.
+    /// Assigns each endpoint to a zone, preferably its own. *Errors*: the reason why no hints can
+    /// be set.
     pub(super) fn balance(&self, ready: &mut [&mut Endpoint]) -> Result<(), String> {
         let mut lacking = self.shares(ready.len())?;
         let assigned: Option<Vec<String>> = ready.iter().map(|it| it.zone.clone()).collect();
@@ -84,7 +87,7 @@ impl ZoneCapacities {
         loop {
             lacking.sort_by(|a, b| a.1.total_cmp(&b.1));
             let [(richest, least), .., (poorest, most)] = &mut lacking[..] else { break };
-            // Moving an endpoint for less would only turn the imbalance around.
+            // Stop if moving another endpoint would only reverse the imbalance.
             if most.min(-*least) < 0.5 || most.max(-*least) < 1.0 {
                 break;
             }
@@ -98,7 +101,7 @@ impl ZoneCapacities {
         Ok(())
     }
 
-    /// How many of `count` endpoints each zone should have.
+    /// Returns how many of `count` endpoints each zone should have.
     fn shares(&self, count: usize) -> Result<Vec<(&str, f64)>, String> {
         let zones = self.by_zone.len();
         if zones < 2 || self.by_zone.contains_key("") {
@@ -143,7 +146,8 @@ fn capacity(node: &Node) -> Option<(String, i128)> {
 mod tests {
     use super::*;
 
-    /// Each letter is an endpoint: its zone goes in, its hint comes out.
+    /// Balances endpoints across two zones. Each letter of `zones` is one endpoint's zone, and each
+    /// letter of the result is that endpoint's hint.
     fn balance(cpus: [i128; 2], zones: &str) -> Result<String, String> {
         let by_zone = ["a", "b"].map(str::to_owned).into_iter().zip(cpus).collect();
         let endpoint = |zone: char| Endpoint { zone: Some(zone.into()), ..Endpoint::default() };

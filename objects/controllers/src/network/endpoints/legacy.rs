@@ -1,4 +1,4 @@
-//! Endpoints: the older form of EndpointSlices, one object per Service.
+//! The controller for Endpoints, the predecessor of EndpointSlices, with one object per Service.
 
 use std::sync::Arc;
 
@@ -29,9 +29,10 @@ use crate::network::subsets;
 const MANAGED_BY: &str = "endpoints.kubernetes.io/managed-by";
 const MANAGER: &str = "endpoint-controller";
 const OVER_CAPACITY: &str = "endpoints.kubernetes.io/over-capacity";
-/// Marks Endpoints that serve as the lock of a leader election, and have no Service.
+/// The annotation on Endpoints that serve as a leader election lock and have no Service.
 const ELECTION_RECORD: &str = "control-plane.alpha.kubernetes.io/leader";
-/// More addresses than this are left out: the object would grow too large.
+/// The maximum number of addresses in an Endpoints object. Further addresses are dropped to limit
+/// the object's size.
 const ADDRESSES_MAX: usize = 1000;
 
 pub(super) async fn run(context: Context, members: Arc<ServiceMembers>) {
@@ -48,7 +49,8 @@ pub(super) async fn run(context: Context, members: Arc<ServiceMembers>) {
     let (queue, workers) = (Queue::paced(PACE), context.workers);
     it.members.feed(&queue);
     queue_changes(&it.endpoints, &queue, |change| both_states(change).any(is_managed));
-    // A Service may have been deleted while no controller ran.
+    // Queue all existing Endpoints, because their Service may have been deleted while no controller
+    // was running.
     let mut existing = it.endpoints.list();
     existing.retain(|endpoints| !endpoints.annotations().contains_key(ELECTION_RECORD));
     queue_all(&queue, existing);
@@ -58,7 +60,7 @@ pub(super) async fn run(context: Context, members: Arc<ServiceMembers>) {
     .await;
 }
 
-/// Whether this controller wrote them, and not a person.
+/// Returns whether this controller, rather than a user, wrote the Endpoints.
 fn is_managed(endpoints: &Endpoints) -> bool {
     endpoints.labels().get(MANAGED_BY).is_some_and(|by| by == MANAGER)
 }
@@ -76,7 +78,8 @@ impl EndpointsPublisher {
         let old = self.endpoints.get(key);
         let Some(service) = self.members.services.try_get(key)? else {
             self.trigger_times.forget(key);
-            // Endpoints have no owner reference, so the garbage collector leaves them.
+            // Delete the Endpoints here. They have no owner reference, so the garbage collector
+            // does not delete them.
             if let Some(old) = old {
                 delete(&self.client, &*old).await?;
             }
@@ -147,7 +150,8 @@ fn subset(service: &Service, pod: &Pod, family: &str) -> Option<EndpointSubset> 
     Some(subsets::subset(ports.collect(), [(&address, publishes_all || pods::is_ready(pod))]))
 }
 
-/// Shortens all subsets by the same part, keeping ready addresses first. Returns whether it had to.
+/// Truncates all subsets proportionally to fit the address limit, preferring ready addresses.
+/// Returns whether the limit was exceeded.
 fn truncate(subsets: &mut Vec<EndpointSubset>) -> bool {
     if subsets.iter().flat_map(subsets::addresses).count() <= ADDRESSES_MAX {
         return false;

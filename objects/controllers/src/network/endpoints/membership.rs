@@ -49,7 +49,8 @@ impl ServiceMembers {
         candidates.filter(|service| resolve::selects(service, pod)).collect()
     }
 
-    /// The selected pods that have an address and have not finished, ordered by name.
+    /// Returns the Service's selected pods that have an IP address and have not finished, ordered
+    /// by name.
     pub(super) fn pods_of(&self, service: &Service) -> Vec<Arc<Pod>> {
         let rarest =
             selector_terms(service).into_iter().min_by_key(|term| self.pods_by_label.count(term));
@@ -75,12 +76,13 @@ fn terms(namespace: Option<&str>, labels: Option<&Labels>) -> Vec<String> {
     labels.into_iter().flatten().map(|(key, value)| [namespace, key, value].join("=")).collect()
 }
 
-/// For each Service, the newest change of readiness that was published.
+/// The time of the latest published pod readiness change for each Service.
 #[derive(Debug, Default)]
 pub(super) struct TriggerTimes(Mutex<HashMap<ObjectKey, Timestamp>>);
 
 impl TriggerTimes {
-    /// The time of the oldest change since the last call; at first, the Service's creation.
+    /// Returns the time of the oldest readiness change since the previous call. The first call
+    /// returns the Service's creation time.
     pub(super) fn next(&self, service: &Service, pods: &[Arc<Pod>]) -> Option<String> {
         let created = service.creation_timestamp()?.0;
         let changes = pods.iter().filter_map(|pod| {

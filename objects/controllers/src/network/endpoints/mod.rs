@@ -1,8 +1,8 @@
-//! Where Services are served: EndpointSlices, and Endpoints for those who still read them, of every
-//! Service that has a selector. These are two controllers that share one index of pods.
+//! Maintains the EndpointSlices, and the legacy Endpoints, of every Service that has a selector.
+//! These are two controllers that share one index of pods.
 //!
-//! Invariant: a pod is listed as long as it may serve, and as ready only while it is ready and not
-//! being deleted.
+//! Invariant: a pod is listed as long as it may serve traffic, and is listed as ready only while it
+//! is ready and not being deleted.
 
 mod hints;
 mod legacy;
@@ -18,7 +18,7 @@ use controller_runtime::context::Context;
 
 use membership::ServiceMembers;
 
-/// A Service is looked at again at most this often while its pods change.
+/// The minimum interval between two reconciliations of a Service while its pods change.
 const PACE: Duration = Duration::from_millis(100);
 
 /// Writes EndpointSlices until shutdown, and Endpoints if that controller is selected too.
@@ -32,7 +32,7 @@ pub async fn run(context: Context, selected: BTreeSet<&'static str>, slice_endpo
     publisher::run(context, members, slice_endpoints_max).await;
 }
 
-/// Writes Endpoints until shutdown, unless [`run`] does.
+/// Writes Endpoints until shutdown, unless [`run`] already does so.
 pub async fn run_legacy(context: Context, selected: BTreeSet<&'static str>) {
     if !selected.contains("endpointslice-controller") {
         let members = Arc::new(ServiceMembers::new(&context));

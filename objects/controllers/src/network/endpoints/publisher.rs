@@ -59,10 +59,10 @@ struct SlicePublisher {
     members: Arc<ServiceMembers>,
     nodes: Informer<Node>,
     slices: Arc<SliceWriter>,
-    /// The Services whose hints depend on the sizes of zones.
+    /// The Services whose topology hints depend on the capacity of the zones.
     balanced_services: Lookup<Service>,
     zones: Mutex<ZoneCapacities>,
-    /// Those of them that have such hints now.
+    /// The Services that currently have hints based on zone capacity.
     with_balance: Mutex<HashSet<ObjectKey>>,
     trigger_times: TriggerTimes,
     queue: Queue<ObjectKey>,
@@ -116,7 +116,7 @@ impl SlicePublisher {
         result.map(|()| None)
     }
 
-    /// Records a warning if the pod's node was deleted.
+    /// Returns whether the pod's node exists, and records a warning event if it does not.
     fn has_node(&self, service: &Service, pod: &Pod) -> bool {
         let node = node_name(pod).unwrap_or_default();
         let exists = self.nodes.get(&ObjectKey::new("", node)).is_some();

@@ -1,6 +1,6 @@
-//! Which pods serve a Service, at which addresses and ports.
+//! Determines which pods back a Service, and at which addresses and ports.
 //!
-//! Must not know: the API. Services and pods go in, endpoints come out.
+//! Must not know: the API. The functions map Services and pods to endpoints.
 
 use std::cell::LazyCell;
 use std::collections::HashMap;
@@ -18,14 +18,14 @@ use crate::network::slices::EndpointGroup;
 
 const HEADLESS: &str = "service.kubernetes.io/headless";
 
-/// Whether the Service chooses its pods by labels.
+/// Returns whether the Service selects its pods by label.
 pub(super) fn has_selector(service: &Service) -> bool {
     let spec = service.spec.as_ref();
     let is_external = spec.and_then(|s| s.type_.as_deref()) == Some("ExternalName");
     !is_external && spec.and_then(|s| s.selector.as_ref()).is_some_and(|s| !s.is_empty())
 }
 
-/// Whether the Service chooses this pod.
+/// Returns whether the Service selects this pod.
 pub(super) fn selects(service: &Service, pod: &Pod) -> bool {
     let selector = service.spec.as_ref().and_then(|s| s.selector.as_ref());
     let labels = pod.labels();
@@ -33,7 +33,7 @@ pub(super) fn selects(service: &Service, pod: &Pod) -> bool {
         && selector.into_iter().flatten().all(|(key, value)| labels.get(key) == Some(value))
 }
 
-/// The Service's own labels, and one that marks a Service without an address.
+/// Returns the Service's labels, plus the headless label if the Service has no cluster IP.
 pub(super) fn labels(service: &Service) -> Labels {
     let mut labels = service.labels().clone();
     match service.spec.as_ref().and_then(|s| s.cluster_ip.as_deref()) {
@@ -43,7 +43,7 @@ pub(super) fn labels(service: &Service) -> Labels {
     labels
 }
 
-/// Whether a change of a pod leaves its endpoints as they are.
+/// Returns whether a pod update leaves the pod's endpoints unchanged.
 pub(super) fn serves_alike(old: &Pod, new: &Pod) -> bool {
     let ips = |pod: &Pod| pod.status.as_ref().and_then(|s| s.pod_ips.clone());
     old.metadata.uid == new.metadata.uid
@@ -55,13 +55,14 @@ pub(super) fn serves_alike(old: &Pod, new: &Pod) -> bool {
         && ips(old) == ips(new)
 }
 
-/// The Service's families of addresses, the primary one first.
+/// Returns the Service's IP families, with the primary family first.
 pub(super) fn families(service: &Service) -> Vec<String> {
     let families = service.spec.as_ref().and_then(|s| s.ip_families.clone());
     families.unwrap_or_else(|| vec!["IPv4".to_owned()])
 }
 
-/// The endpoints of one family, grouped by their ports; one empty group if nothing serves.
+/// Returns the endpoints of one IP family, grouped by their ports. Returns one empty group if there
+/// are no endpoints.
 pub(super) fn groups(
     service: &Service,
     pods: &[Arc<Pod>],
@@ -84,7 +85,7 @@ pub(super) fn groups(
     groups
 }
 
-/// The pod's address of a family.
+/// Returns the pod's IP address in the given family.
 pub(super) fn address(pod: &Pod, family: &str) -> Option<String> {
     let ips = pod.status.as_ref()?.pod_ips.as_deref()?;
     let is_six = family == "IPv6";
@@ -114,12 +115,12 @@ fn endpoint(
     }
 }
 
-/// Whether the Service wants pods that are not ready as well.
+/// Returns whether the Service also publishes the addresses of pods that are not ready.
 pub(super) fn publishes_all(service: &Service) -> bool {
     service.spec.as_ref().and_then(|s| s.publish_not_ready_addresses).unwrap_or_default()
 }
 
-/// The pod's name within a Service that is its subdomain.
+/// Returns the pod's hostname if the pod's subdomain is this Service.
 pub(super) fn hostname(service: &Service, pod: &Pod) -> Option<String> {
     let spec = pod.spec.as_ref()?;
     let is_subdomain = spec.subdomain.as_deref() == Some(service.name_any().as_str());
@@ -136,8 +137,8 @@ pub(super) fn target(pod: &Pod) -> ObjectReference {
     }
 }
 
-/// The ports of the Service as this pod has them; those by a name that it does not have are left
-/// out.
+/// Resolves the Service's target ports for this pod. Named ports that the pod does not have are
+/// omitted.
 pub(super) fn ports(service: &Service, pod: &Pod) -> Vec<EndpointPort> {
     let of_service = service.spec.as_ref().and_then(|s| s.ports.as_deref()).unwrap_or_default();
     let named = LazyCell::new(|| named_ports(pod));
@@ -158,7 +159,8 @@ pub(super) fn ports(service: &Service, pod: &Pod) -> Vec<EndpointPort> {
     resolved.collect()
 }
 
-/// The numbers of the pod's ports by name and protocol. The first of two equal ones counts.
+/// Returns the pod's port numbers, keyed by name and protocol. If a key occurs twice, the first
+/// port wins.
 fn named_ports(pod: &Pod) -> HashMap<(&str, &str), i32> {
     let Some(spec) = &pod.spec else { return HashMap::new() };
     let first = spec.init_containers.iter().flatten();

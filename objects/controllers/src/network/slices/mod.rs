@@ -1,7 +1,8 @@
-//! Writes the EndpointSlices of a Service, for the controller of pods and for the mirroring one.
+//! Writes the EndpointSlices of a Service, for both the EndpointSlice controller and the mirroring
+//! controller.
 //!
-//! Invariant: slices are planned only when the informer shows all earlier writes for the Service,
-//! so that none is created twice.
+//! Invariant: slices are planned only once the informer shows all earlier writes for the Service,
+//! so that no slice is created twice.
 
 mod packing;
 
@@ -27,24 +28,26 @@ pub(super) use packing::EndpointGroup;
 
 const SERVICE_NAME: &str = "kubernetes.io/service-name";
 const MANAGED_BY: &str = "endpointslice.kubernetes.io/managed-by";
-/// When the change happened that caused a write; kube-proxy measures its delay by it.
+/// The annotation with the time of the change that caused a write. kube-proxy uses it to measure
+/// its latency.
 pub(super) const TRIGGER_TIME: &str = "endpoints.kubernetes.io/last-change-trigger-time";
 
-/// What all slices of a Service are to have in common.
+/// The metadata that all slices of a Service share.
 #[derive(Debug, Default)]
 pub(super) struct SliceTemplate {
     pub(super) owner: OwnerReference,
-    /// The garbage collector would delete new slices of an owner that is being deleted.
+    /// Whether new slices may be created. This is false while the owner is being deleted, because
+    /// the garbage collector would delete them.
     pub(super) may_create: bool,
     pub(super) labels: Labels,
-    /// None leaves the annotations as they are.
+    /// The annotations for the slices. `None` leaves existing annotations unchanged.
     pub(super) annotations: Option<Labels>,
     pub(super) trigger_time: Option<String>,
 }
 
 pub(super) struct SliceWriter {
     client: Client,
-    /// The value of the label by which a controller knows its slices.
+    /// The value of the `managed-by` label that identifies this controller's slices.
     manager: &'static str,
     size_max: usize,
     by_service: Lookup<EndpointSlice>,
@@ -52,7 +55,7 @@ pub(super) struct SliceWriter {
 }
 
 impl SliceWriter {
-    /// A Service is put on `queue` when one of its slices changes.
+    /// Creates a writer that adds a Service to `queue` whenever one of its slices changes.
     pub(super) fn new(
         context: &Context,
         manager: &'static str,
@@ -71,7 +74,8 @@ impl SliceWriter {
             for service in
                 both_states(change).filter(|slice| it.manages(slice)).filter_map(service_of)
             {
-                // A write counts as seen even if its slice is deleted before the next plan.
+                // Mark the write as observed now, in case the slice is deleted before the next
+                // reconciliation.
                 it.unseen_write(&service, std::slice::from_ref(change.object()));
                 queue.add(service);
             }
@@ -88,19 +92,20 @@ impl SliceWriter {
             .unseen(service, |key| seen.iter().find(|it| it.name_any() == key.name).cloned())
     }
 
-    /// The Service is gone.
+    /// Drops the state of a deleted Service.
     pub(super) fn forget(&self, service: &ObjectKey) {
         self.written.forget(service);
     }
 
-    /// Makes the Service's slices hold exactly `groups`.
+    /// Creates, updates and deletes the Service's slices so that they hold exactly `groups`.
     pub(super) async fn write(
         &self,
         service: &ObjectKey,
         mut template: SliceTemplate,
         groups: Vec<EndpointGroup>,
     ) -> Result<(), Error> {
-        // Order: the slices are read after the check, or they could be older than what it saw.
+        // Order: read the slices after the check for unobserved writes. Otherwise they could be
+        // older than the slices that were checked.
         if let Some(slice) = self.unseen_write(service, &self.by_service.get(&service.to_string()))
         {
             return Err(Error::Behind(slice.to_string()));
@@ -134,7 +139,8 @@ impl SliceWriter {
 }
 
 impl SliceTemplate {
-    /// The slice to write for a plan, if any.
+    /// Builds the slice to write for a plan. Returns `None` if the slice is up to date or may not
+    /// be created.
     fn slice(&self, service: &ObjectKey, plan: SlicePlan) -> Option<EndpointSlice> {
         let is_current = |old: &EndpointSlice| {
             *old.labels() == self.labels
@@ -164,7 +170,7 @@ impl SliceTemplate {
     }
 }
 
-/// Sets an annotation, or removes it.
+/// Sets an annotation, or removes it if `value` is `None`.
 pub(super) fn annotate(metadata: &mut ObjectMeta, key: &str, value: Option<String>) {
     let annotations = metadata.annotations.get_or_insert_default();
     annotations.remove(key);

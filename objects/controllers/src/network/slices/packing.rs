@@ -1,6 +1,7 @@
-//! Distributes endpoints over slices so that few slices change: every node reads each change.
+//! Distributes endpoints over slices so that as few slices as possible change, because every node
+//! receives each change.
 //!
-//! Invariant: an endpoint stays in its slice for as long as it has the same ports.
+//! Invariant: an endpoint stays in its slice for as long as its ports are unchanged.
 //!
 //! Must not know: the API.
 
@@ -10,7 +11,8 @@ use std::sync::Arc;
 
 use k8s_openapi::api::discovery::v1::{Endpoint, EndpointPort, EndpointSlice};
 
-/// Endpoints that may share a slice. A group without endpoints gets one empty slice.
+/// Endpoints with the same IP family and ports, which may share a slice. A group without endpoints
+/// gets one empty slice.
 #[derive(Debug, Clone)]
 pub(crate) struct EndpointGroup {
     pub(crate) family: String,
@@ -28,10 +30,10 @@ impl EndpointGroup {
     }
 }
 
-/// What one slice is to hold.
+/// The planned content of one slice.
 #[derive(Debug)]
 pub(super) struct SlicePlan {
-    /// None if the slice is to be created.
+    /// The existing slice to update, or `None` if a slice must be created.
     pub(super) old: Option<Arc<EndpointSlice>>,
     pub(super) content: EndpointGroup,
 }
@@ -45,7 +47,8 @@ impl SlicePlan {
     }
 }
 
-/// Takes the slices that it uses out of `spare`; those that remain are to be deleted.
+/// Plans the slices for these groups. The existing slices that are reused are removed from `spare`,
+/// and the caller must delete the rest.
 pub(super) fn pack(
     groups: Vec<EndpointGroup>,
     spare: &mut Vec<Arc<EndpointSlice>>,
@@ -53,7 +56,8 @@ pub(super) fn pack(
 ) -> Vec<SlicePlan> {
     let mut plans: Vec<_> =
         groups.into_iter().flat_map(|group| pack_group(group, spare, size_max)).collect();
-    // One update is cheaper than a deletion and a creation. The family cannot be updated.
+    // Reuse spare slices, because one update is cheaper than a deletion plus a creation. The
+    // address family is immutable, so it must match.
     for plan in plans.iter_mut().filter(|plan| plan.old.is_none()) {
         let found = spare.iter().position(|slice| slice.address_type == plan.content.family);
         plan.old = found.map(|at| spare.remove(at));
@@ -96,7 +100,8 @@ fn pack_group(
     plans
 }
 
-/// Pods on the host's network share an address.
+/// Returns the key that identifies an endpoint: its address and pod name. The address alone is not
+/// unique, because host network pods share it.
 fn identity(endpoint: &Endpoint) -> (Option<String>, Option<String>) {
     let pod = endpoint.target_ref.as_ref().and_then(|target| target.name.clone());
     (endpoint.addresses.first().cloned(), pod)
@@ -110,7 +115,7 @@ fn port_set(ports: &[EndpointPort]) -> impl PartialEq {
 mod tests {
     use super::*;
 
-    /// Packs these endpoints into `slices`; returns how many slices were written or deleted.
+    /// Packs these endpoints into `slices` and returns how many slices were written or deleted.
     fn writes(slices: &mut Vec<Arc<EndpointSlice>>, numbers: impl Iterator<Item = u32>) -> usize {
         let endpoint =
             |number| Endpoint { addresses: vec![format!("{number:04}")], ..Endpoint::default() };

@@ -1,10 +1,12 @@
-//! For how long nodes have been silent, by this process's own clock.
+//! Tracks the time since each node's last heartbeat, by this process's own clock.
 //!
-//! Invariant: the silence of a node counts only while this process was able to hear it. When the
-//! API server did not answer for a while, when a watch fell behind, or when this process itself
-//! stood still, all nodes begin anew: what they said meanwhile may just not have arrived.
+//! Invariant: time without a heartbeat counts only while this process was able to receive
+//! heartbeats. If the API server was unresponsive for a while, a watch fell behind, or this process
+//! was paused, the timers of all nodes restart, because their heartbeats may simply not have
+//! arrived.
 //!
-//! Must not know: the API server, or what a silent node leads to. The time is handed in.
+//! Must not know: the API server, or the consequences of a missed heartbeat. The caller passes in
+//! the time.
 
 use std::collections::HashMap;
 use std::time::Duration;
@@ -12,32 +14,33 @@ use std::time::Duration;
 use jiff::Timestamp;
 use tokio::time::Instant;
 
-/// The two signs of life that a kubelet gives.
+/// The timestamps of the two kinds of heartbeat that a kubelet sends.
 #[derive(Debug, Clone, Default, PartialEq)]
 pub(super) struct LifeSigns {
-    /// When it last renewed its Lease.
+    /// The time at which the kubelet last renewed its Lease.
     pub(super) lease_renewed: Option<Timestamp>,
-    /// When it last posted its status.
+    /// The time at which the kubelet last posted the node's status.
     pub(super) status_posted: Option<Timestamp>,
 }
 
-/// The last signs of life of all nodes, and when each was seen to change.
+/// The latest heartbeat of each node, and the local time at which it was observed.
 #[derive(Debug)]
 pub(super) struct Heartbeats {
     by_node: HashMap<String, (LifeSigns, Instant)>,
-    /// When the API server last showed that it answers.
+    /// The time at which the API server was last known to be responsive.
     server_answered: Instant,
-    /// For how long it may say nothing before the silence of nodes means nothing.
+    /// The longest API server outage after which missed node heartbeats still count.
     gap_max: Duration,
 }
 
 impl Heartbeats {
-    /// No nodes yet. The API server must show that it answers more often than every `gap_max`.
+    /// Creates an empty tracker. The API server must be confirmed as responsive at least every
+    /// `gap_max`.
     pub(super) fn new(gap_max: Duration, now: Instant) -> Self {
         Self { by_node: HashMap::new(), server_answered: now, gap_max }
     }
 
-    /// Takes note of what a node says; whether that is new.
+    /// Records a node's heartbeat timestamps. Returns whether they changed.
     pub(super) fn hear(&mut self, node: &str, signs: LifeSigns, now: Instant) -> bool {
         match self.by_node.get_mut(node) {
             Some((known, _)) if *known == signs => false,
@@ -52,24 +55,25 @@ impl Heartbeats {
         }
     }
 
-    /// Forgets the nodes that are no more.
+    /// Forgets the nodes that no longer exist.
     pub(super) fn retain(&mut self, is_there: impl Fn(&str) -> bool) {
         self.by_node.retain(|node, _| is_there(node));
     }
 
-    /// For how long the node has been silent; zero if it is not known.
+    /// Returns the time since the node's last heartbeat, or zero for an unknown node.
     pub(super) fn silence(&self, node: &str, now: Instant) -> Duration {
         let since = self.by_node.get(node).map(|(_, since)| *since);
         since.map_or(Duration::ZERO, |since| now.saturating_duration_since(since))
     }
 
-    /// The node that has been silent for longest.
+    /// Returns the node whose last heartbeat is the oldest.
     pub(super) fn quietest(&self) -> Option<&str> {
         let quietest = self.by_node.iter().min_by_key(|(_, (_, since))| *since);
         quietest.map(|(node, _)| node.as_str())
     }
 
-    /// The API server showed that it answers.
+    /// Records that the API server responded. After a long outage, restarts the timers of all
+    /// nodes.
     pub(super) fn server_answered(&mut self, now: Instant) {
         if now.saturating_duration_since(self.server_answered) > self.gap_max {
             tracing::info!("the API server answers again: the grace period of nodes restarts");
@@ -78,7 +82,7 @@ impl Heartbeats {
         self.server_answered = now;
     }
 
-    /// Counts the silence of all nodes from now on.
+    /// Restarts the heartbeat timers of all nodes.
     pub(super) fn begin_anew(&mut self, now: Instant) {
         self.by_node.values_mut().for_each(|(_, since)| *since = now);
     }
@@ -95,7 +99,8 @@ mod tests {
         LifeSigns { lease_renewed, status_posted: None }
     }
 
-    /// Says what the nodes `a` and `b` last said every five seconds, as long as the server answers.
+    /// Simulates two minutes of heartbeats from node `a`, observed every five seconds while the
+    /// server is responsive. Returns the seconds since its last heartbeat at the end.
     fn silence_after(beats_of_a: impl Fn(u64) -> bool, answers: impl Fn(u64) -> bool) -> u64 {
         let start = Instant::now();
         let mut heartbeats = Heartbeats::new(GAP_MAX, start);

@@ -1,13 +1,13 @@
-//! Marks nodes without heartbeats as lost and their pods as not ready, and turns a node's state
-//! into taints.
+//! The node lifecycle controller. It marks nodes without heartbeats as lost (`Ready=Unknown`) and
+//! their pods as not ready, and sets taints from node conditions.
 //!
-//! Invariants: a node is lost only after it was silent for the whole grace period while the API
-//! server answered, and after the server itself was asked for its Lease: a stalled watch or an
-//! absent server marks no node as lost. The taints that drive pods away are set at a limited rate,
-//! and taken back when all nodes look lost. *Source*: kube-controller-manager 1.37: names, words,
-//! times.
+//! Invariants: a node is marked as lost only after it sent no heartbeat for the whole grace period
+//! while the API server was responsive, and after its Lease was read directly from the server. A
+//! stalled watch or an unavailable server therefore marks no node as lost. NoExecute taints are
+//! added at a limited rate, and are removed when all nodes appear lost. *Source*:
+//! kube-controller-manager 1.37, for names, messages and timings.
 //!
-//! Must not know: who deletes the pods of a node with such a taint, or when.
+//! Must not know: who deletes the pods of a tainted node, or when.
 
 mod heartbeats;
 mod monitor;
@@ -43,12 +43,13 @@ use taints::EvictionTaint;
 pub use settings::NodeLifecycleSettings;
 
 const LEASES: &str = "kube-node-lease";
-/// The conditions that only the node itself can know.
+/// The node conditions that only the kubelet can report.
 const OF_KUBELET: [&str; 4] = ["Ready", "MemoryPressure", "DiskPressure", "PIDPressure"];
-/// After so many periods without an answer of the API server, the silence of nodes says nothing.
+/// The number of monitor periods without an API server response after which missed node heartbeats
+/// are disregarded.
 const PERIODS_WITHOUT_ANSWER: u32 = 3;
 
-/// Watches over nodes until shutdown.
+/// Runs the node lifecycle controller until shutdown.
 pub async fn run(context: Context, settings: NodeLifecycleSettings) {
     let keeper = Arc::new(NodeKeeper::new(&context, settings));
     queue_changes(&keeper.nodes, &keeper.queue, |_| true);
@@ -72,9 +73,9 @@ struct NodeKeeper {
     pods: Informer<Pod>,
     queue: Queue<ObjectKey>,
     heartbeats: Mutex<Heartbeats>,
-    /// Lost nodes whose pods were marked not ready.
+    /// The lost nodes whose pods have been marked as not ready.
     marked: Mutex<HashSet<ObjectKey>>,
-    /// Whether all nodes look lost, so that none may drive its pods away.
+    /// Whether all nodes appear lost, in which case no pods may be evicted.
     all_lost: AtomicBool,
     recorder: Recorder,
 }
@@ -96,7 +97,8 @@ impl NodeKeeper {
         }
     }
 
-    /// A pod that is new to a lost node may claim to be ready, and no kubelet corrects that.
+    /// Requeues a lost node when a new pod appears on it. The pod may report itself as ready, and
+    /// no kubelet will correct that.
     fn pod_changed(&self, change: &Change<Pod>) {
         let node = controller_runtime::objects::pods::node_name(change.object());
         let was_there = match change {
@@ -123,7 +125,8 @@ impl NodeKeeper {
         let is_lost = taints::readiness(&node) == "Unknown";
         if !is_lost && self.is_overdue(&node) && self.is_silent(&node).await? {
             self.declare_lost(&node).await?;
-            // The watch brings the node back, and with it the rest.
+            // The watch event for this update queues the node again, and the remaining steps run
+            // then.
             return Ok(None);
         }
         let eviction = match self.all_lost.load(Ordering::Relaxed) {
@@ -139,7 +142,7 @@ impl NodeKeeper {
         Ok(None)
     }
 
-    /// Takes note of the node's last signs of life; whether they are new.
+    /// Records the node's latest heartbeat timestamps. Returns whether they changed.
     fn hear(&self, node: &Node, now: Instant) -> bool {
         let posted = taints::ready(node).and_then(|ready| ready.last_heartbeat_time.as_ref());
         let signs = LifeSigns {
@@ -152,7 +155,7 @@ impl NodeKeeper {
         self.heartbeats.lock().hear(name_of(node), signs, now)
     }
 
-    /// Whether the node was silent for longer than it may be.
+    /// Returns whether the node's last heartbeat is older than its grace period.
     fn is_overdue(&self, node: &Node) -> bool {
         let grace = match taints::ready(node) {
             Some(_) => self.settings.grace_period,
@@ -161,14 +164,16 @@ impl NodeKeeper {
         self.heartbeats.lock().silence(name_of(node), Instant::now()) > grace
     }
 
-    /// Whether the node is overdue by what the API server itself says of its Lease.
+    /// Returns whether the node is still overdue after reading its Lease directly from the API
+    /// server.
     async fn is_silent(&self, node: &Node) -> Result<bool, Error> {
         self.ask_for_lease(name_of(node)).await?;
         self.hear(node, Instant::now());
         Ok(self.is_overdue(node))
     }
 
-    /// Reads a node's Lease from the API server. When the watch is behind it, all nodes begin anew.
+    /// Reads a node's Lease from the API server. If the watch lags behind the server, restarts the
+    /// heartbeat timers of all nodes.
     async fn ask_for_lease(&self, node: &str) -> Result<(), Error> {
         let leases: Api<Lease> = Api::namespaced(self.context.client.clone(), LEASES);
         let there = leases.get_opt(node).await?.map(Arc::new).and_then(renewal);
@@ -189,7 +194,8 @@ impl NodeKeeper {
     async fn declare_lost(&self, node: &Node) -> Result<(), Error> {
         let name = name_of(node);
         let patch = Patch::Strategic(json!({
-            // A node that wrote meanwhile is alive.
+            // Require an unchanged resource version, because a node that wrote its status in the
+            // meantime is alive.
             "metadata": { "resourceVersion": node.metadata.resource_version },
             "status": { "conditions": unknown_conditions(node, self.context.clock.now()) },
         }));
@@ -208,7 +214,8 @@ impl NodeKeeper {
         };
         let nodes: Api<Node> = Api::all(self.context.client.clone());
         let patch = Patch::Merge(json!({
-            // The list is replaced whole, so it must be the one that was looked at.
+            // Require an unchanged resource version, because the patch replaces the whole list of
+            // taints.
             "metadata": { "resourceVersion": node.metadata.resource_version },
             "spec": { "taints": taints },
         }));
@@ -217,9 +224,10 @@ impl NodeKeeper {
         Ok(())
     }
 
-    /// Marks the pods of a lost node as not ready, once.
+    /// Marks the pods of a lost node as not ready, unless that has already been done.
     async fn mark_pods(&self, node: &ObjectKey) -> Result<(), Error> {
-        // Noted first: a pod that comes meanwhile takes the note away, and all are looked at again.
+        // Record the node first. A pod that arrives in the meantime clears the record, so all pods
+        // are checked again.
         if !self.marked.lock().insert(node.clone()) {
             return Ok(());
         }
@@ -246,7 +254,7 @@ fn renewal(lease: Arc<Lease>) -> Option<Timestamp> {
     lease.spec.as_ref()?.renew_time.as_ref().map(|time| time.0)
 }
 
-/// The conditions that become unknown on a silent node.
+/// Returns the conditions to set to `Unknown` on a node that stopped sending heartbeats.
 fn unknown_conditions(node: &Node, now: Timestamp) -> Vec<Value> {
     let now = values::time::text(now);
     let known = node.status.as_ref().and_then(|status| status.conditions.as_ref());

@@ -1,6 +1,7 @@
-//! The regular look at all nodes together: who is overdue, and whose turn it is to lose its pods.
+//! The periodic check of all nodes, which finds overdue nodes and decides whose pods are evicted
+//! next.
 //!
-//! Invariant: nothing is decided in a period in which the API server did not answer.
+//! Invariant: nothing is decided in a period in which the API server did not respond.
 
 use std::sync::atomic::Ordering;
 
@@ -11,7 +12,7 @@ use tokio::time::{Instant, MissedTickBehavior};
 use super::zones::{ClusterChange, Zones};
 use super::{EvictionTaint, NodeKeeper, taints};
 
-/// Looks at the nodes until shutdown.
+/// Monitors the nodes until shutdown.
 pub(super) async fn run(keeper: &NodeKeeper) {
     tokio::select! {
         () = keeper.context.shutdown.cancelled() => {}
@@ -67,8 +68,8 @@ impl NodeKeeper {
         }
     }
 
-    /// Listens to all nodes. Whether the API server answers: the watch said something new, or the
-    /// server is asked.
+    /// Records the heartbeats of all nodes and returns whether the API server is responsive. A new
+    /// heartbeat in the watch proves that it is; otherwise the server is queried.
     async fn server_answers(&self) -> bool {
         let (nodes, now) = (self.nodes.list(), Instant::now());
         let news = nodes.iter().filter(|node| self.hear(node, now)).count();
@@ -93,7 +94,7 @@ impl NodeKeeper {
         }
     }
 
-    /// Gives the next lost node the taint that drives its pods away.
+    /// Adds the NoExecute taint to the next lost node that is due for eviction.
     async fn take_next(&self, zones: &mut Zones) {
         let Some(name) = zones.take(Instant::now()) else { return };
         let Some(node) = self.nodes.get(&ObjectKey::new("", name.as_str())) else { return };
@@ -104,7 +105,7 @@ impl NodeKeeper {
             Ok(()) => {
                 tracing::info!(node = name, "is lost: evicting the pods that do not tolerate it")
             }
-            // It waits again from the next look on.
+            // The next periodic check queues the node for eviction again.
             Err(error) => tracing::debug!(node = name, %error, "was not tainted"),
         }
     }

@@ -1,8 +1,8 @@
-//! Marks the pods of a lost node as not ready: its kubelet cannot, and they would keep getting
-//! traffic.
+//! Marks the pods of a lost node as not ready. The kubelet cannot do so, and the pods would
+//! otherwise keep receiving traffic.
 //!
-//! Invariant: only the condition `Ready` changes, and only where it was `True`; a node that comes
-//! back corrects it.
+//! Invariant: only the `Ready` condition changes, and only if it was `True`. The kubelet corrects
+//! it when the node comes back.
 
 use std::sync::Arc;
 
@@ -16,11 +16,12 @@ use kube::api::{Patch, PatchParams};
 use kube::{Client, ResourceExt};
 use serde_json::json;
 
-/// What the event says. Compat: the condition gets no reason.
+/// The reason and message of the event. Compat: the pod's condition gets no reason.
 const REASON: &str = "NodeNotReady";
 const MESSAGE: &str = "Node is not ready";
 
-/// Marks the pods as not ready. All are tried; *errors*: how many failed, and the first reason.
+/// Marks the pods as not ready, continuing after a failure. *Errors*: the number of failures and
+/// the first error message.
 pub(super) async fn mark_not_ready(
     client: &Client,
     recorder: &Recorder,

@@ -1,28 +1,30 @@
-//! When a node counts as lost, and how fast lost nodes lose their pods.
+//! The settings of the node lifecycle controller.
 
 use std::time::Duration;
 
 use super::zones::Disruption;
 
-/// When a node counts as lost, and how fast lost nodes lose their pods.
+/// The timeouts after which a node counts as lost, and the rates at which pods are evicted from
+/// lost nodes.
 ///
-/// *Source*: the flags of kube-controller-manager 1.37, with its defaults.
+/// *Source*: the flags and defaults of kube-controller-manager 1.37.
 #[derive(Debug, Clone, PartialEq)]
 pub struct NodeLifecycleSettings {
-    /// How often the nodes are looked at.
+    /// The interval at which all nodes are checked.
     pub monitor_period: Duration,
-    /// For how long a node may be silent. Longer than a few of its heartbeats, which come every ten
-    /// seconds.
+    /// How long a node may go without a heartbeat before it counts as lost. This must span several
+    /// heartbeats, which arrive every ten seconds.
     pub grace_period: Duration,
-    /// The same for a node that never posted a status.
+    /// The grace period for a node that has never posted a status.
     pub startup_grace_period: Duration,
-    /// Nodes per second that lose their pods, in a zone that works.
+    /// The number of nodes per second whose pods are evicted in a healthy zone.
     pub eviction_rate: f64,
-    /// The same in a large zone that is mostly lost; none do in a small one.
+    /// The number of nodes per second whose pods are evicted in a large, unhealthy zone. Evictions
+    /// stop in a small, unhealthy zone.
     pub secondary_eviction_rate: f64,
-    /// A zone with more nodes is large.
+    /// The number of nodes above which a zone counts as large.
     pub large_zone_size: usize,
-    /// The part of its nodes with which a zone is mostly lost.
+    /// The fraction of nodes that must be not ready for a zone to count as unhealthy.
     pub unhealthy_zone_threshold: f64,
 }
 
@@ -41,7 +43,7 @@ impl Default for NodeLifecycleSettings {
 }
 
 impl NodeLifecycleSettings {
-    /// Nodes per second that lose their pods in a zone of this state and size.
+    /// Returns the eviction rate, in nodes per second, for a zone of this state and size.
     pub(super) fn rate(&self, state: Disruption, zone_size: usize) -> f64 {
         match state {
             Disruption::Partial if zone_size > self.large_zone_size => self.secondary_eviction_rate,

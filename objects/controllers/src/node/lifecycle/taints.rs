@@ -1,9 +1,8 @@
-//! The taints that the state of a node asks for.
+//! Computes the taints that a node's state requires.
 //!
-//! Invariants: only taints that this controller alone sets are changed. The two that drive pods
-//! away (NoExecute) are exchanged or removed at once, but added only where the caller says so: how
-//! fast nodes may get them is decided elsewhere. *Source*: kube-controller-manager 1.37: keys and
-//! effects.
+//! Invariants: only taints that this controller owns are changed. The two NoExecute taints are
+//! swapped or removed immediately, but are added only when the caller requests it, because their
+//! rate is limited elsewhere. *Source*: kube-controller-manager 1.37, for keys and effects.
 
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::{Node, NodeCondition, Taint};
@@ -12,7 +11,7 @@ use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 const NOT_READY: &str = "node.kubernetes.io/not-ready";
 const UNREACHABLE: &str = "node.kubernetes.io/unreachable";
 const UNSCHEDULABLE: &str = "node.kubernetes.io/unschedulable";
-/// Conditions that hold when they are bad, and their taints.
+/// The node conditions that signal a problem when they are `True`, each with its taint key.
 const PRESSURES: [(&str, &str); 4] = [
     ("MemoryPressure", "node.kubernetes.io/memory-pressure"),
     ("DiskPressure", "node.kubernetes.io/disk-pressure"),
@@ -20,34 +19,35 @@ const PRESSURES: [(&str, &str); 4] = [
     ("NetworkUnavailable", "node.kubernetes.io/network-unavailable"),
 ];
 
-/// What is done with the taint that drives pods away.
+/// The action to take on a node's NoExecute taint, which evicts its pods.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum EvictionTaint {
-    /// A node that has it keeps it for as long as it is not ready.
+    /// Keep an existing NoExecute taint while the node is not ready, but do not add one.
     Keep,
-    /// A node that is not ready gets it.
+    /// Add the NoExecute taint if the node is not ready.
     Add,
-    /// No node has it.
+    /// Remove the NoExecute taint.
     Remove,
 }
 
-/// The node's condition `Ready`, once it has one.
+/// Returns the node's `Ready` condition, if it has one.
 pub(super) fn ready(node: &Node) -> Option<&NodeCondition> {
     let conditions = node.status.as_ref()?.conditions.as_ref()?;
     conditions.iter().find(|condition| condition.type_ == "Ready")
 }
 
-/// The status of the node's condition `Ready`: `True`, `False`, `Unknown`, or empty without one.
+/// Returns the status of the node's `Ready` condition: `True`, `False`, `Unknown`, or an empty
+/// string if the condition is missing.
 pub(super) fn readiness(node: &Node) -> &str {
     ready(node).map(|ready| ready.status.as_str()).unwrap_or_default()
 }
 
-/// Whether the node is not ready and has no taint yet that drives its pods away.
+/// Returns whether the node is not ready and does not have its NoExecute taint yet.
 pub(super) fn lacks_eviction(node: &Node) -> bool {
     !matches!(readiness(node), "True" | "") && !has_eviction(node)
 }
 
-/// Whether the node has one of the taints that drive its pods away.
+/// Returns whether the node has the not-ready or unreachable NoExecute taint.
 pub(super) fn has_eviction(node: &Node) -> bool {
     let taints = node.spec.as_ref().and_then(|spec| spec.taints.as_ref());
     taints.into_iter().flatten().any(is_eviction)
@@ -57,7 +57,7 @@ fn is_eviction(taint: &Taint) -> bool {
     taint.effect == "NoExecute" && [NOT_READY, UNREACHABLE].contains(&taint.key.as_str())
 }
 
-/// The node's taints as they should be, if they are not.
+/// Returns the taints that the node should have, or `None` if it already has them.
 pub(super) fn changed(node: &Node, eviction: EvictionTaint, now: Timestamp) -> Option<Vec<Taint>> {
     let spec = node.spec.as_ref();
     let has = spec.and_then(|spec| spec.taints.clone()).unwrap_or_default();
@@ -98,7 +98,7 @@ fn due(node: &Node, eviction: EvictionTaint) -> Vec<(&'static str, &'static str)
         EvictionTaint::Add => true,
         EvictionTaint::Remove => false,
     };
-    // A node without the condition was made just now: nothing runs on it.
+    // A node without a `Ready` condition was only just created, so it has no pods to evict.
     if evicts && ready(node).is_some() {
         due.extend(of_readiness.map(|key| (key, "NoExecute")));
     }
@@ -141,7 +141,8 @@ mod tests {
         taints.map(|taints| taints.iter().map(name).collect())
     }
 
-    /// Readiness, taints before, what is done about the evicting taint, taints after.
+    /// A test case: the node's readiness, its current taints, the action on the NoExecute taint,
+    /// and the expected taints.
     type TaintCase<'t> = (Option<&'t str>, &'t [&'t str], EvictionTaint, Option<&'t [&'t str]>);
 
     #[test]

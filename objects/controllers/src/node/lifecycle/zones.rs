@@ -1,11 +1,12 @@
-//! How fast lost nodes may lose their pods: a rate per zone, by how much of the zone is lost.
+//! Limits the rate of pod evictions from lost nodes per zone, depending on how much of the zone is
+//! lost.
 //!
-//! Invariants: in a zone that works, nodes are taken one by one at the usual rate; where most of a
-//! zone is lost, a large zone goes on slowly and a small one stops; when all nodes of the cluster
-//! look lost, the fault is more likely between them and the control plane, and nothing is taken.
-//! *Source*: kube-controller-manager 1.37: states, rates and thresholds.
+//! Invariants: in a healthy zone, nodes are tainted one at a time at the normal rate. If most of a
+//! zone is lost, a large zone continues slowly and a small zone stops. If all nodes in the cluster
+//! appear lost, the fault is more likely between them and the control plane, so no node is tainted.
+//! *Source*: kube-controller-manager 1.37, for states, rates and thresholds.
 //!
-//! Must not know: the API server, or how a node is taken. The time is handed in.
+//! Must not know: the API server, or how a node is tainted. The caller passes in the time.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::time::Duration;
@@ -16,38 +17,38 @@ use tokio::time::Instant;
 use super::settings::NodeLifecycleSettings;
 use super::taints;
 
-/// The labels by which a node's region and zone are known, the current ones first.
+/// The label keys for a node's region and zone, with the current key before the deprecated one.
 const REGION: [&str; 2] =
     ["topology.kubernetes.io/region", "failure-domain.beta.kubernetes.io/region"];
 const ZONE: [&str; 2] = ["topology.kubernetes.io/zone", "failure-domain.beta.kubernetes.io/zone"];
-/// Nodes with this label say nothing about their zone.
+/// The label that excludes a node from the health calculation of its zone.
 const EXCLUDED: &str = "node.kubernetes.io/exclude-disruption";
-/// So few lost nodes never make a zone count as mostly lost.
+/// A zone with at most this many lost nodes never counts as partially disrupted.
 const FEW: usize = 2;
-/// No node waits longer for its turn, however small a rate is asked for.
+/// The upper limit on the interval between two evictions, however low the configured rate is.
 const INTERVAL_MAX: Duration = Duration::from_secs(365 * 24 * 3600);
 
-/// What the lost nodes of a zone, or of the cluster, amount to.
+/// The health of a zone or of the cluster, based on its share of lost nodes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Disruption {
-    /// Most nodes work.
+    /// Too few nodes are lost for the zone to count as unhealthy.
     Normal,
-    /// Most are lost.
+    /// Most nodes are lost, but not all.
     Partial,
-    /// All are lost.
+    /// All nodes are lost.
     Full,
 }
 
-/// How the state of the whole cluster changed.
+/// A change in the health of the whole cluster.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum ClusterChange {
-    /// From now on all nodes look lost.
+    /// All nodes have started to appear lost.
     AllLost,
-    /// Some work again.
+    /// Some nodes are ready again after all appeared lost.
     SomeBack,
 }
 
-/// The zones of the cluster and their nodes that wait to lose their pods.
+/// The cluster's zones, each with its queue of nodes that are waiting for eviction.
 #[derive(Debug)]
 pub(super) struct Zones {
     settings: NodeLifecycleSettings,
@@ -61,26 +62,26 @@ struct Zone {
     waiting: VecDeque<String>,
 }
 
-/// At which rate, and when the next one is due.
+/// The eviction rate of a zone and the time at which its next eviction is due.
 #[derive(Debug, Clone, Copy)]
 struct Pace {
-    /// Nodes per second; zero for none.
+    /// The rate in nodes per second. Zero stops evictions.
     rate: f64,
     next: Instant,
 }
 
 impl Zones {
-    /// No zones yet.
+    /// Creates an empty set of zones.
     pub(super) fn new(settings: NodeLifecycleSettings) -> Self {
         Self { settings, by_name: BTreeMap::new(), all_lost: false }
     }
 
-    /// Whether all nodes look lost.
+    /// Returns whether all nodes appear lost.
     pub(super) fn all_lost(&self) -> bool {
         self.all_lost
     }
 
-    /// Looks at all nodes: sets the rate of each zone and which nodes wait there.
+    /// Updates each zone's eviction rate and queue from the current state of all nodes.
     pub(super) fn review<'a>(
         &mut self,
         nodes: impl Iterator<Item = &'a Node> + Clone,
@@ -112,7 +113,7 @@ impl Zones {
         }
     }
 
-    /// Those that waited before keep their place.
+    /// Queues the lost nodes for eviction. Nodes that are already queued keep their position.
     fn queue_lost<'a>(&mut self, nodes: impl Iterator<Item = &'a Node>, now: Instant) {
         let mut lost: BTreeMap<String, BTreeSet<String>> = BTreeMap::new();
         for node in nodes {
@@ -131,13 +132,13 @@ impl Zones {
         }
     }
 
-    /// When the next node may be taken, if one waits for that.
+    /// Returns the time at which the next eviction is due, if any node is waiting.
     pub(super) fn next_turn(&self) -> Option<Instant> {
         let zones = self.by_name.values().filter(|zone| !zone.waiting.is_empty());
         zones.filter_map(|zone| (zone.pace.rate > 0.0).then_some(zone.pace.next)).min()
     }
 
-    /// Takes a node whose turn it is.
+    /// Removes and returns a node whose eviction is due.
     pub(super) fn take(&mut self, now: Instant) -> Option<String> {
         let due = |zone: &&mut Zone| zone.pace.is_due(now) && !zone.waiting.is_empty();
         let zone = self.by_name.values_mut().find(due)?;
@@ -156,7 +157,7 @@ impl Pace {
         interval.min(INTERVAL_MAX)
     }
 
-    /// Another rate: a node that had to wait starts its wait again.
+    /// Returns the pace with a new rate. If the next eviction was not due yet, its wait restarts.
     fn at(self, rate: f64, now: Instant) -> Self {
         if rate == self.rate {
             return self;
@@ -179,11 +180,11 @@ fn disruption(ready: usize, lost: usize, threshold: f64) -> Disruption {
     }
 }
 
-/// Region and zone of a node as one name; empty for a node without both.
+/// Returns a node's region and zone as a single name, or an empty string if it has neither.
 fn zone_of(node: &Node) -> String {
     match (label(node, &REGION), label(node, &ZONE)) {
         (None, None) => String::new(),
-        // No label has a colon.
+        // A colon is a safe separator, because label values cannot contain one.
         (region, zone) => format!("{}:{}", region.unwrap_or_default(), zone.unwrap_or_default()),
     }
 }
@@ -212,7 +213,8 @@ mod tests {
         (0..ready + lost).map(node).collect()
     }
 
-    /// Lets the nodes stay as they are for so many seconds; when which of them was taken.
+    /// Simulates `seconds` seconds with unchanged node health. Returns the time and name of each
+    /// node that was tainted.
     fn taken(
         zones: &mut Zones,
         nodes: &[Node],
@@ -240,7 +242,8 @@ mod tests {
 
     #[test]
     fn lost_nodes_are_taken_at_the_rate_of_their_zone() {
-        // Ready and lost nodes, and how many are taken within five minutes.
+        // Each row has the numbers of ready and lost nodes, and how many are tainted within five
+        // minutes.
         let table = [
             ("one of many", 9, 1, 1),
             ("half of them", 50, 50, 30),

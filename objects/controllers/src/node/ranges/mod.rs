@@ -1,7 +1,7 @@
-//! Gives each node its range of pod addresses (`spec.podCIDRs`).
+//! Assigns each node its pod address range (`spec.podCIDRs`).
 //!
-//! Invariant: a range stays reserved for its node after a write that failed, as the write may have
-//! been applied all the same.
+//! Invariant: a range stays reserved for its node after a failed write, because the write may still
+//! have been applied.
 
 mod pool;
 
@@ -25,16 +25,17 @@ use serde_json::json;
 use crate::network::ip_range::IpRange;
 use pool::RangePool;
 
-/// Where the ranges of nodes come from.
+/// The address ranges from which the pod ranges of nodes are allocated.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct NodeRangeSettings {
-    /// For each family, the cluster's range and the prefix of a node's. Empty: nodes get none.
+    /// For each IP family, the cluster's pod range and the prefix length of a node's range. If
+    /// empty, nodes get no ranges.
     pub cluster: Vec<(IpRange, u32)>,
-    /// The ranges of Services, which no node gets.
+    /// The Service address ranges, which are never assigned to a node.
     pub services: Vec<IpRange>,
 }
 
-/// Runs until shutdown.
+/// Runs the node IPAM controller until shutdown.
 pub async fn run(context: Context, settings: NodeRangeSettings) {
     if settings.cluster.is_empty() {
         return;
@@ -74,7 +75,8 @@ impl NodeRanges {
 
     async fn reconcile(&self, key: &ObjectKey) -> ReconcileResult {
         let (node, ranges) = {
-            // Order: locked first, so that the ranges of a node that appears now are not freed.
+            // Order: lock the pool before reading the node, so that the ranges of a node that
+            // appears concurrently are not freed.
             let mut pool = self.pool.lock();
             let Some(node) = self.nodes.try_get(key)? else {
                 pool.assign(&key.name, Vec::new());

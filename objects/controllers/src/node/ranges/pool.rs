@@ -1,4 +1,4 @@
-//! Which ranges of pod addresses are taken, and which one a new node gets.
+//! Tracks which pod address ranges are in use and allocates ranges for new nodes.
 //!
 //! Must not know: the API.
 
@@ -9,11 +9,13 @@ use crate::network::ip_range::IpRange;
 
 #[derive(Debug)]
 pub(super) struct RangePool {
-    /// For each family: the cluster's range, and the part of it at which the next search begins.
-    /// Searches go round, so that a freed range rests while routes to its old node may exist.
+    /// For each IP family, the cluster's range and the subrange at which the next search starts.
+    /// Searches wrap around, so that a freed range is not reused while routes to its old node may
+    /// still exist.
     families: Vec<(IpRange, IpRange)>,
     by_node: HashMap<String, Vec<IpRange>>,
-    /// With the number of holders: people can give two nodes the same range.
+    /// The ranges in use, each with its number of holders, because users can assign the same range
+    /// to two nodes.
     taken: BTreeMap<IpRange, usize>,
 }
 
@@ -25,7 +27,7 @@ impl RangePool {
         Self { families: families.collect(), by_node: HashMap::new(), taken }
     }
 
-    /// Notes the ranges of a node in place of those that it had.
+    /// Records the ranges of a node, replacing its previous ranges.
     pub(super) fn assign(&mut self, node: &str, ranges: Vec<IpRange>) {
         for range in self.by_node.remove(node).unwrap_or_default() {
             if let Some(holders @ 2..) = self.taken.remove(&range) {
@@ -38,7 +40,8 @@ impl RangePool {
         }
     }
 
-    /// One range of each family, the same ones at each call; none if a family has none left.
+    /// Allocates one range per IP family, returning the same ranges on repeated calls for a node.
+    /// Returns `None` if a family has no free range.
     pub(super) fn allocate(&mut self, node: &str) -> Option<Vec<IpRange>> {
         if let Some(ranges) = self.by_node.get(node) {
             return Some(ranges.clone());

@@ -1,10 +1,10 @@
-//! How long a pod may stay on a node with taints that drive pods away (NoExecute).
+//! Computes how long a pod may stay on a node with NoExecute taints.
 //!
-//! Invariants: a taint that the pod does not tolerate ends its stay at once; of the tolerations
-//! that end, the first to end counts; the time runs from when this process first saw the pod with
-//! the taint, and goes on when a lost node changes from one kind of lost to the other.
+//! Invariants: a taint that the pod does not tolerate evicts it immediately. Among time-limited
+//! tolerations, the first to expire applies. The time runs from when this process first saw the pod
+//! with the taint, and keeps running when the node switches between not-ready and unreachable.
 //!
-//! Must not know: the API server. The time is handed in.
+//! Must not know: the API server. The caller passes in the time.
 
 use std::collections::{BTreeMap, HashSet};
 use std::time::Duration;
@@ -13,19 +13,20 @@ use controller_runtime::objects::tolerations::tolerates;
 use k8s_openapi::api::core::v1::{Taint, Toleration};
 use tokio::time::Instant;
 
-/// A node has one of them at a time, and both mean that it is lost.
+/// The two taints that mark a node as lost. A node has only one of them at a time.
 const LOST: [&str; 2] = ["node.kubernetes.io/not-ready", "node.kubernetes.io/unreachable"];
-/// No toleration is longer; more would overflow the clock.
+/// The upper limit on a toleration's duration, which prevents clock overflow.
 const TOLERATION_MAX: Duration = Duration::from_secs(100 * 365 * 24 * 3600);
 
-/// Since when a pod has been on a node with each of its taints.
+/// The time at which a pod was first seen with each of its node's taints.
 #[derive(Debug, Default)]
 pub(super) struct Countdown {
     since: BTreeMap<String, Instant>,
 }
 
 impl Countdown {
-    /// When the pod must go; none if it may stay for as long as the node has these taints.
+    /// Returns the time at which the pod must be evicted, or `None` if it tolerates these taints
+    /// indefinitely.
     pub(super) fn ends(
         &mut self,
         taints: &[Taint],
@@ -37,7 +38,7 @@ impl Countdown {
         self.since.retain(|name, _| present.contains(name));
         let ends = taints.iter().zip(names).filter_map(|(taint, name)| {
             let since = *self.since.entry(name).or_insert(now);
-            // Compat: the first that covers the taint counts, as in Kubernetes.
+            // Compat: as in Kubernetes, the first toleration that matches the taint applies.
             let Some(covers) = tolerations.iter().find(|it| tolerates(it, taint)) else {
                 return Some(now);
             };

@@ -1,9 +1,9 @@
-//! Deletes pods whose node has a NoExecute taint that they do not tolerate, or no longer.
+//! Deletes pods whose node has a NoExecute taint that they do not tolerate, or whose toleration has
+//! expired.
 //!
-//! Invariants: a pod is deleted only after the API server itself said that the taint is still
-//! there; one whose node lost the taint in time stays. After a restart of this process the time
-//! that a pod tolerates a taint begins anew. *Source*: kube-controller-manager 1.37: events and
-//! conditions.
+//! Invariants: a pod is deleted only after the API server confirms that the taint is still present.
+//! A pod stays if the taint is removed in time. Toleration timers restart when this process
+//! restarts. *Source*: kube-controller-manager 1.37, for events and conditions.
 //!
 //! Must not know: why a node has a taint.
 
@@ -34,11 +34,11 @@ use tokio::time::Instant;
 
 use countdown::Countdown;
 
-/// When the node is looked at again whose taint the watch shows and the server does not.
+/// The delay before rechecking a node whose taint appears in the watch but not on the server.
 const LOOK_AGAIN: Duration = Duration::from_secs(5);
 const EVENT: &str = "TaintManagerEviction";
 
-/// Runs until shutdown.
+/// Runs the taint eviction controller until shutdown.
 pub async fn run(context: Context) {
     let controller = Arc::new(TaintEviction {
         clock: context.clock,
@@ -70,7 +70,7 @@ struct TaintEviction {
     nodes: Informer<Node>,
     pods: Informer<Pod>,
     queue: Queue<ObjectKey>,
-    /// The pods on nodes with such taints.
+    /// The pods on nodes with NoExecute taints.
     tainted: Mutex<HashMap<ObjectKey, TaintedPod>>,
     recorder: Recorder,
     clock: Clock,
@@ -80,7 +80,7 @@ struct TaintEviction {
 struct TaintedPod {
     uid: Option<String>,
     countdown: Countdown,
-    /// When it must go, if it must.
+    /// The time at which the pod must be evicted, if any.
     ends: Option<Instant>,
 }
 
@@ -103,7 +103,7 @@ impl TaintEviction {
         }
     }
 
-    /// The taints of the pod's node that drive pods away, as the watch has them.
+    /// Returns the NoExecute taints of the pod's node, according to the cache.
     fn taints_of(&self, pod: &Pod) -> Vec<Taint> {
         let node = pods::node_name(pod).and_then(|node| self.nodes.get(&ObjectKey::new("", node)));
         node.map(|node| no_execute(&node)).unwrap_or_default()

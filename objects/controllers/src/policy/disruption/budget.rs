@@ -1,9 +1,9 @@
-//! What a budget's status says of its pods.
+//! Computes the status of a PodDisruptionBudget from its pods.
 //!
-//! Invariants: while fewer pods are healthy than desired, no disruption is allowed; an evicted pod
-//! counts as gone before it is.
+//! Invariants: no disruption is allowed while fewer pods are healthy than desired. An evicted pod
+//! counts as gone even before it is deleted.
 //!
-//! Must not know: the API, and who owns the pods.
+//! Must not know: the API, or who owns the pods.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -21,28 +21,29 @@ use k8s_openapi::apimachinery::pkg::apis::meta::v1::{Condition, Time};
 use k8s_openapi::apimachinery::pkg::util::intstr::IntOrString;
 
 const ALLOWED: &str = "DisruptionAllowed";
-/// So long after an eviction was allowed the pod must be seen to go; after that it counts again.
+/// The time within which a pod's deletion must be observed after its eviction was allowed. After
+/// that, the pod counts as healthy again.
 const DELETED_WITHIN: SignedDuration = SignedDuration::from_mins(2);
 
-/// How many pods a budget is about.
+/// The pod counts that a budget requires.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) struct PodNumbers {
-    /// How many there should be.
+    /// The number of pods that should exist.
     pub(super) expected: i32,
-    /// How many of them must be healthy.
+    /// The number of pods that must be healthy.
     pub(super) desired_healthy: i32,
 }
 
-/// Whether the budget goes by how many replicas the owners of its pods want, and not by how many
-/// pods there are.
+/// Returns whether the budget is based on the desired replicas of its pods' owners, rather than on
+/// the number of existing pods.
 pub(super) fn goes_by_scale(spec: &PodDisruptionBudgetSpec) -> bool {
     spec.max_unavailable.is_some() || matches!(spec.min_available, Some(IntOrString::String(_)))
 }
 
-/// The numbers for `count` pods, or replicas where the budget goes by scale.
+/// Computes the required counts from `count`, which is the number of pods, or of replicas for a
+/// budget that is based on scale.
 ///
-/// # Errors
-/// A percentage that cannot be read.
+/// # Errors Fails if a percentage is invalid.
 pub(super) fn numbers(spec: &PodDisruptionBudgetSpec, count: i32) -> Result<PodNumbers, String> {
     let desired_healthy = match (&spec.max_unavailable, &spec.min_available) {
         (Some(most), _) => count.saturating_sub(share(most, count)?).max(0),
@@ -52,7 +53,7 @@ pub(super) fn numbers(spec: &PodDisruptionBudgetSpec, count: i32) -> Result<PodN
     Ok(PodNumbers { expected: count, desired_healthy })
 }
 
-/// A number, or a percentage of `count`, rounded up.
+/// Resolves an absolute number, or a percentage of `count` rounded up.
 fn share(value: &IntOrString, count: i32) -> Result<i32, String> {
     let text = match value {
         IntOrString::Int(number) => return Ok(*number),
@@ -65,17 +66,17 @@ fn share(value: &IntOrString, count: i32) -> Result<i32, String> {
     Ok(i32::try_from(rounded_up).unwrap_or(i32::MAX))
 }
 
-/// The pods whose eviction was allowed and that are still there.
+/// The pods whose eviction was allowed but that are not being deleted yet.
 #[derive(Debug, Default)]
 pub(super) struct DisruptedPods {
-    /// By name, since when.
+    /// The eviction time of each pod whose deletion is still expected, keyed by pod name.
     waiting: BTreeMap<String, Time>,
-    /// These were not deleted in time, and count again.
+    /// The pods that were not deleted in time and therefore count towards the budget again.
     pub(super) overdue: Vec<Arc<Pod>>,
 }
 
 impl DisruptedPods {
-    /// Goes through the pods that the status lists.
+    /// Classifies the pods in the budget's `status.disruptedPods` as waiting or overdue.
     pub(super) fn of(budget: &PodDisruptionBudget, pods: &[Arc<Pod>], now: Timestamp) -> Self {
         let listed = budget.status.as_ref().and_then(|status| status.disrupted_pods.as_ref());
         let Some(listed) = listed else { return Self::default() };
@@ -95,16 +96,16 @@ impl DisruptedPods {
         disrupted
     }
 
-    /// When the first of them is overdue.
+    /// Returns the delay until the first waiting pod becomes overdue.
     pub(super) fn look_again_after(&self, now: Timestamp) -> Option<Duration> {
         let first =
             self.waiting.values().map(|since| saturating_add(since.0, DELETED_WITHIN)).min()?;
-        // A moment later, so that its time has surely passed.
+        // Add a small margin, so that the deadline has certainly passed.
         Some(first.duration_since(now).unsigned_abs() + Duration::from_millis(100))
     }
 }
 
-/// The status of a budget over these pods.
+/// Computes the status of a budget for these pods.
 pub(super) fn status(
     budget: &PodDisruptionBudget,
     numbers: PodNumbers,
@@ -120,7 +121,8 @@ pub(super) fn status(
     };
     let healthy = i32::try_from(pods.iter().filter(is_healthy).count()).unwrap_or(i32::MAX);
     let spare = healthy.saturating_sub(numbers.desired_healthy).max(0);
-    // A budget without pods allows nothing: its first pods may come before its next status.
+    // A budget that expects no pods allows no disruptions, because its first pods may appear before
+    // its next status update.
     let allowed = if numbers.expected > 0 { spare } else { 0 };
     let generation = budget.metadata.generation;
     let (status, reason) = match allowed {
@@ -146,7 +148,8 @@ pub(super) fn status(
     }
 }
 
-/// The status of a budget whose numbers are not known: the last ones, but nothing is allowed.
+/// Returns the status for a budget whose counts cannot be computed. It keeps the previous counts
+/// but allows no disruptions.
 pub(super) fn failed_status(
     budget: &PodDisruptionBudget,
     why: String,
@@ -168,7 +171,8 @@ pub(super) fn failed_status(
     }
 }
 
-/// The budget's conditions with this one, whose time is that of the last change of its status.
+/// Returns the budget's conditions with this condition set. The transition time changes only if the
+/// condition's status does.
 fn with_condition(budget: &PodDisruptionBudget, mut condition: Condition) -> Vec<Condition> {
     let known = budget.status.as_ref().and_then(|status| status.conditions.clone());
     let mut conditions = known.unwrap_or_default();
@@ -200,7 +204,7 @@ mod tests {
         serde_json::from_value(budget).expect("a budget")
     }
 
-    /// A pod that is `ready`, `not ready` or `leaving`.
+    /// Builds a pod that is `ready`, `not ready` or `leaving` (terminating).
     fn pod(name: &str, how: &str) -> Arc<Pod> {
         let ready = if how == "not ready" { "False" } else { "True" };
         let deleted = (how == "leaving").then_some("2026-01-01T00:00:00Z");

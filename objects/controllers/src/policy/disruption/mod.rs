@@ -1,10 +1,11 @@
-//! Fills the status of PodDisruptionBudgets, which the eviction of pods goes by.
+//! The disruption controller, which maintains the PodDisruptionBudget status that the eviction API
+//! relies on.
 //!
-//! Invariants: a status is written only over the version of the budget that it was made from, so
-//! that no eviction that the API server counts meanwhile is forgotten; when the numbers cannot be
-//! found out, nothing may be evicted.
+//! Invariants: a status is written only if the budget still has the version from which the status
+//! was computed, so no eviction that the API server recorded in the meantime is lost. If the counts
+//! cannot be determined, no eviction is allowed.
 //!
-//! *Source*: kube-controller-manager 1.37: numbers, conditions, events and times.
+//! *Source*: kube-controller-manager 1.37, for counts, conditions, events and timings.
 
 mod budget;
 mod scale;
@@ -35,10 +36,11 @@ use crate::pods_by_label::PodsByLabel;
 use budget::{DisruptedPods, PodNumbers};
 use scale::PodOwners;
 
-/// Pods of one budget come and go together: it rests this long between two looks.
+/// The minimum interval between two reconciliations of a budget. It batches changes, because a
+/// budget's pods tend to change together.
 const PACE: Duration = Duration::from_millis(50);
 
-/// Runs until shutdown.
+/// Runs the disruption controller until shutdown.
 pub async fn run(context: Context) {
     let controller = Arc::new(Disruption {
         clock: context.clock,
@@ -112,7 +114,8 @@ impl Disruption {
         budgets.iter().filter(guards).map(|budget| ObjectKey::of(&**budget)).collect()
     }
 
-    /// The first call starts to follow the pods: a cluster without budgets pays for no index.
+    /// Returns the pods that the budget selects. The first call builds the pod index, so a cluster
+    /// without budgets does not pay for it.
     fn pods_of(self: &Arc<Self>, budget: &PodDisruptionBudget) -> Vec<Arc<Pod>> {
         let index = self.pods_by_label.get_or_init(|| {
             // Order: the index must show a change before the budget is queued for it.
@@ -171,7 +174,7 @@ impl Disruption {
         budget::numbers(&spec, count).map_err(Error::Object)
     }
 
-    /// Forbids evictions until the numbers are known again.
+    /// Reports the error and forbids evictions until the budget's counts can be computed again.
     async fn fail(
         &self,
         budget: &PodDisruptionBudget,
@@ -184,7 +187,8 @@ impl Disruption {
         let status = budget::failed_status(budget, why, now);
         self.write_status(budget, status).await?;
         match error {
-            // The next change of a pod, an owner or the budget may mend it, and nothing else does.
+            // Do not retry, because only a change to a pod, an owner or the budget can fix this
+            // error.
             Error::Object(_) => Ok(None),
             other => Err(other),
         }
@@ -198,7 +202,8 @@ impl Disruption {
         if budget.status.as_ref() == Some(&status) {
             return Ok(());
         }
-        // Replaced as a whole, as pods leave the map of disrupted ones.
+        // Replace the whole status instead of patching it, so that entries are removed from
+        // `disruptedPods`.
         let new = PodDisruptionBudget { status: Some(status), ..budget.clone() };
         let namespace = budget.namespace().unwrap_or_default();
         let api = Api::<PodDisruptionBudget>::namespaced(self.client.clone(), &namespace);
@@ -212,7 +217,8 @@ fn selector(budget: &PodDisruptionBudget) -> Option<&LabelSelector> {
     budget.spec.as_ref()?.selector.as_ref()
 }
 
-/// A budget without a selector guards nothing, one with an empty selector everything.
+/// Returns whether a budget's selector matches the labels. A missing selector matches nothing, and
+/// an empty selector matches everything.
 fn guards(selector: Option<&LabelSelector>, labels: Option<&Labels>) -> bool {
     selector.is_some_and(|selector| selects(selector, labels))
 }

@@ -1,8 +1,8 @@
-//! How many replicas the owners of some pods want together.
+//! Computes the total number of replicas that the owners of a set of pods want.
 //!
-//! The usual owners are in informers; all others are asked for their `scale`, whatever their kind.
+//! Built-in owners are read from informers. For any other kind, the `scale` subresource is fetched.
 //!
-//! Invariant: each owner counts once, however many pods it has; a Deployment counts in place of its
+//! Invariant: each owner counts once, however many pods it has. A Deployment counts in place of its
 //! ReplicaSets.
 
 use std::collections::{HashMap, HashSet};
@@ -26,29 +26,29 @@ use kube::core::{ApiResource, DynamicObject, GroupVersionKind};
 use parking_lot::Mutex;
 use tokio::time::Instant;
 
-/// What is known of a kind is asked for again after this long: definitions change.
+/// How long the discovery result for a kind is cached. It expires because definitions can change.
 const KIND_KNOWN_FOR: Duration = Duration::from_secs(30);
 
-/// The owners of pods, and their scales.
+/// Looks up the owners of pods and their replica counts.
 pub(super) struct PodOwners {
     client: Client,
     pub(super) deployments: Informer<Deployment>,
     pub(super) replica_sets: Informer<ReplicaSet>,
     pub(super) stateful_sets: Informer<StatefulSet>,
     pub(super) replication_controllers: Informer<ReplicationController>,
-    /// By `apiVersion` and `kind`.
+    /// Cached discovery results, keyed by `apiVersion` and `kind`.
     kinds: Mutex<HashMap<(String, String), (Instant, ApiResource)>>,
 }
 
-/// What the owners of some pods want.
+/// The total desired replica count of the owners of a set of pods.
 #[derive(Debug, Default, PartialEq, Eq)]
 pub(super) struct WantedReplicas {
     pub(super) count: i32,
-    /// Whether some pods have no owner, so that the count says nothing of them.
+    /// Whether some pods have no controller and are therefore not reflected in the count.
     pub(super) misses_pods: bool,
 }
 
-/// An owner that counts.
+/// The UID and desired replica count of one owner.
 #[derive(Debug, Clone, PartialEq, Eq)]
 struct OwnerScale {
     uid: String,
@@ -56,7 +56,7 @@ struct OwnerScale {
 }
 
 impl PodOwners {
-    /// Nothing is waited for.
+    /// Creates the lookup without waiting for its informers to sync.
     pub(super) fn new(context: &Context) -> Self {
         Self {
             client: context.client.clone(),
@@ -68,7 +68,7 @@ impl PodOwners {
         }
     }
 
-    /// Whether the informers are filled; `false` if shutdown came first.
+    /// Waits for the informers to sync. Returns `false` if shutdown comes first.
     pub(super) async fn synced(&self, context: &Context) -> bool {
         all_synced!(
             context,
@@ -79,10 +79,9 @@ impl PodOwners {
         )
     }
 
-    /// Adds up the scales of all owners of these pods, which are of one namespace.
+    /// Adds up the desired replicas of all owners of these pods, which must be in one namespace.
     ///
-    /// # Errors
-    /// [`Error::Object`] if an owner is gone or its kind has no scale.
+    /// # Errors Returns [`Error::Object`] if an owner is gone or its kind has no scale subresource.
     pub(super) async fn wanted_replicas(&self, pods: &[Arc<Pod>]) -> Result<WantedReplicas, Error> {
         let mut looked_up = HashSet::new();
         let mut scales = HashMap::new();
@@ -134,7 +133,8 @@ impl PodOwners {
         }
     }
 
-    /// None if the owner is gone, or another one has its name.
+    /// Fetches the owner's scale subresource. Returns `None` if the owner is gone or another object
+    /// has taken its name.
     async fn ask_for_scale(
         &self,
         namespace: &str,
@@ -145,14 +145,14 @@ impl PodOwners {
         let scale = api.call(|to| to.get_subresource("scale", &owner.name));
         let scale = ignore_not_found(scale.returning::<Scale>().await)?;
         let scale = scale.filter(|scale| scale.metadata.uid.as_ref() == Some(&owner.uid));
-        // Compat: a scale leaves a zero out.
+        // Compat: a Scale omits `replicas` when it is zero.
         Ok(scale.map(|scale| OwnerScale {
             uid: owner.uid.clone(),
             replicas: scale.spec.and_then(|spec| spec.replicas).unwrap_or_default(),
         }))
     }
 
-    /// The resource of an owner's kind, if that has a scale.
+    /// Finds the resource for an owner's kind. Fails if it has no scale subresource.
     async fn scalable_resource(&self, owner: &OwnerReference) -> Result<ApiResource, Error> {
         let key = (owner.api_version.clone(), owner.kind.clone());
         if let Some((since, known)) = self.kinds.lock().get(&key)
@@ -199,7 +199,8 @@ fn scale_of(owner: &OwnerReference, replicas: Option<i32>) -> OwnerScale {
     OwnerScale { uid: owner.uid.clone(), replicas: replicas.unwrap_or(1) }
 }
 
-/// The object that is meant, and not another of its name.
+/// Returns the referenced owner from the cache, unless the cached object has the same name but a
+/// different UID.
 fn look_up<K: InformerKind>(
     informer: &Informer<K>,
     namespace: &str,

@@ -1,7 +1,8 @@
-//! Pods that were to be evicted and are still there: after a while they no longer say so.
+//! Resets the `DisruptionTarget` condition of pods that were marked for disruption but still exist
+//! after a timeout.
 //!
-//! *Source*: kube-controller-manager 1.37, which leaves conditions of nodes and of finished pods as
-//! they are.
+//! *Source*: kube-controller-manager 1.37, which leaves conditions set by the kubelet and those of
+//! finished pods unchanged.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -26,11 +27,11 @@ use kube::api::{Patch, PatchParams};
 use serde_json::json;
 
 const CONDITION: &str = "DisruptionTarget";
-/// The reason that nodes give: they may take as long as they like.
+/// The condition reason that the kubelet sets. Such a condition never becomes stale.
 const BY_NODE: &str = "TerminationByKubelet";
 const STALE_AFTER: SignedDuration = SignedDuration::from_mins(2);
 
-/// Runs until shutdown.
+/// Resets stale conditions until shutdown.
 pub(super) async fn run(context: &Context, pods: Informer<Pod>) {
     let client = context.client.clone();
     let it = Arc::new(StaleConditions { clock: context.clock, client, pods, queue: Queue::new() });
@@ -46,7 +47,8 @@ pub(super) async fn run(context: &Context, pods: Informer<Pod>) {
     .await;
 }
 
-/// How long until the pod's condition is stale; none if it has none that may become so.
+/// Returns the time until the pod's `DisruptionTarget` condition is stale, or `None` if it has no
+/// condition that can become stale.
 fn stale_after(pod: &Pod, now: Timestamp) -> Option<Duration> {
     if is_being_deleted(&pod.metadata) || pods::is_finished(pod) {
         return None;

@@ -1,7 +1,8 @@
-//! Deletes pods whose devices have a NoExecute taint that is not tolerated, or no longer.
+//! Deletes pods whose devices have a NoExecute taint that is not tolerated, or whose toleration has
+//! expired.
 //!
-//! Invariant: the time of an eviction follows from the taint's `timeAdded`, so a restart does not
-//! move it.
+//! Invariant: the eviction time is derived from the taint's `timeAdded`, so a restart does not
+//! change it.
 
 mod rule_status;
 
@@ -34,12 +35,13 @@ use serde_json::json;
 const NAME: &str = "device-taint-eviction-controller";
 const EVENT: &str = "DeviceTaintManagerEviction";
 const NO_EXECUTE: &str = "NoExecute";
-/// How long changes of pods are gathered for one write of a rule's status.
+/// The delay for which pod changes are batched into one write of a rule's status.
 const STATUS_DELAY: Duration = Duration::from_secs(1);
-/// Taints go by the wall clock, which may jump, and timers do not.
+/// The maximum wait before an eviction time is rechecked. Taints use the wall clock, which may
+/// jump, whereas timers do not.
 const WAIT_MAX: Duration = Duration::from_secs(600);
 
-/// Runs until shutdown.
+/// Runs the device taint eviction controller until shutdown.
 pub async fn run(context: Context) {
     let it = Arc::new(DeviceEviction {
         clock: context.clock,
@@ -69,11 +71,12 @@ struct DeviceEviction {
     claims: Informer<ResourceClaim>,
     slices: Informer<ResourceSlice>,
     rules: Informer<DeviceTaintRule>,
-    /// Pods, and rules, which have no namespace.
+    /// The keys of the pods and rules to reconcile. The keys of rules have no namespace.
     queue: Queue<ObjectKey>,
-    /// The pods that are to be evicted; with the uid once that is done.
+    /// The pods that are scheduled for eviction. The value is the pod's UID once it has been
+    /// evicted.
     doomed: Mutex<HashMap<ObjectKey, Option<String>>>,
-    /// How many pods each rule has evicted, by its uid.
+    /// The number of pods that each rule has evicted, keyed by the rule's UID.
     evictions: Mutex<HashMap<Option<String>, usize>>,
     recorder: Recorder,
     clock: Clock,
@@ -147,7 +150,8 @@ impl DeviceEviction {
         Ok(None)
     }
 
-    /// The devices of the claims that are reserved for a pod with a node.
+    /// Returns the devices of the claims that are reserved for the pod, if the pod is bound to a
+    /// node.
     fn devices_of(&self, pod: &Pod) -> Vec<DeviceRequestAllocationResult> {
         let keys = claims::resolve(pod).into_iter().filter_map(|entry| entry.key);
         keys.filter_map(|key| self.claims.get(&key))
@@ -172,7 +176,8 @@ fn has_taints(slice: &ResourceSlice) -> bool {
     taints.any(|taint| taint.effect == NO_EXECUTE)
 }
 
-/// When the rule evicts a pod with these devices, or would if its effect were NoExecute.
+/// Returns the time at which the rule evicts a pod with these devices, or would if its effect were
+/// NoExecute.
 fn deadline_by_rule(
     rule: &DeviceTaintRule,
     devices: &[DeviceRequestAllocationResult],
@@ -182,7 +187,8 @@ fn deadline_by_rule(
     selected.filter_map(|device| deadline(&taint, device)).min()
 }
 
-/// `None` if the taint is tolerated for ever.
+/// Returns the time at which the taint evicts the device's pod, or `None` if the taint is tolerated
+/// indefinitely.
 fn deadline(taint: &DeviceTaint, device: &DeviceRequestAllocationResult) -> Option<Timestamp> {
     let tolerations = device.tolerations.iter().flatten();
     // Compat: a toleration without an effect allows the allocation, but does not stop the eviction.

@@ -1,4 +1,5 @@
-//! The condition `EvictionInProgress` of a DeviceTaintRule: what the rule does, or would do.
+//! Maintains the `EvictionInProgress` condition of a DeviceTaintRule, which reports the evictions
+//! that the rule causes or would cause.
 
 use std::collections::BTreeSet;
 
@@ -48,7 +49,7 @@ impl DeviceEviction {
         Ok(None)
     }
 
-    /// The reason and the message.
+    /// Returns the reason and message of the rule's condition.
     fn describe(&self, rule: &DeviceTaintRule) -> (&'static str, String) {
         let pods = self.affected_pods(rule);
         let namespaces: BTreeSet<_> = pods.iter().map(|pod| &pod.namespace).collect();

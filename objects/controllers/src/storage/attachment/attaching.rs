@@ -13,7 +13,7 @@ use tokio::time::Instant;
 
 use super::{DiskAttacher, DiskDemand, DiskStage, DiskState, NodeDisks};
 
-/// How long a driver may be silent before the pods get a warning.
+/// How long to wait for a CSI driver to attach a disk before the pods get a warning event.
 const DRIVER_TIMEOUT: Duration = Duration::from_secs(120);
 
 impl DiskAttacher {
@@ -60,7 +60,8 @@ impl DiskAttacher {
         Ok(())
     }
 
-    /// Makes the node a holder of the disk; false if it must wait for another node.
+    /// Reserves the disk for the node. Returns false if the node must wait until another node
+    /// releases the disk.
     fn reserve(&self, node: &str, demand: &DiskDemand) -> bool {
         let mut all = self.nodes_by_disk.lock();
         let nodes = all.entry(demand.disk.id.clone()).or_default();
@@ -122,7 +123,8 @@ impl DiskAttacher {
     }
 }
 
-/// Pods of other namespaces are only counted: the reader of the event may not see them.
+/// Describes the pods that use a disk. Pods in other namespaces are only counted, because the
+/// reader of the event may not be allowed to see them.
 fn describe_users(reader: &Pod, users: &[ObjectKey]) -> String {
     let namespace = reader.namespace().unwrap_or_default();
     let visible = users.iter().filter(|user| user.namespace == namespace);

@@ -1,4 +1,4 @@
-//! Takes a disk from a node when that is safe.
+//! Detaches a disk from a node when it is safe to do so.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -14,11 +14,12 @@ use tokio::time::Instant;
 
 use super::{DiskAttacher, DiskDemand, DiskId, DiskStage, NodeDisks};
 
-/// How long a node that is not ready has for unmounting. *Source*: kube-controller-manager 1.37.
+/// How long to wait for a node that is not ready to unmount a disk before forcing the detach.
+/// *Source*: kube-controller-manager 1.37.
 const UNMOUNT_TIMEOUT: Duration = Duration::from_secs(6 * 60);
 
 impl DiskAttacher {
-    /// Notes which disks no pod needs, and returns those that may be detached now.
+    /// Records which disks no pod needs, and returns the disks that may be detached now.
     pub(super) fn ready_to_detach(
         &self,
         key: &ObjectKey,
@@ -49,7 +50,7 @@ impl DiskAttacher {
         ready
     }
 
-    /// Begins to detach `leaving`, and forgets the disks whose attachments are gone.
+    /// Starts detaching the disks in `leaving`, and forgets the disks whose attachments are gone.
     pub(super) async fn detach(
         &self,
         node: &str,
@@ -77,7 +78,8 @@ impl DiskAttacher {
         result
     }
 
-    /// Returns whether both the server and the informer are without the attachment.
+    /// Deletes the VolumeAttachment. Returns whether it is gone from both the server and the
+    /// informer.
     async fn remove_attachment(&self, node: &str, id: &DiskId) -> Result<bool, Error> {
         let Some(name) = id.attachment_name(node) else { return Ok(true) };
         let cached = self.attachments.get(&ObjectKey::new("", &name));

@@ -11,18 +11,18 @@ use crate::storage::migration::MigratedVolume;
 
 const CSI: &str = "kubernetes.io/csi/";
 
-/// A disk as `status.volumesAttached` of a node names it.
+/// The unique name of a disk, as it appears in a node's `status.volumesAttached`.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub(super) struct DiskId(pub(super) String);
 
 impl DiskId {
-    /// The driver, and its name for the disk. None for iSCSI and Fibre Channel, to which the node
-    /// connects by itself.
+    /// Returns the CSI driver and the volume handle. Returns `None` for iSCSI and Fibre Channel, to
+    /// which the node connects by itself.
     pub(super) fn csi(&self) -> Option<(&str, &str)> {
         self.0.strip_prefix(CSI)?.split_once('^')
     }
 
-    /// The name of the VolumeAttachment that asks the driver for this disk on a node.
+    /// Returns the name of the VolumeAttachment for this disk on a node.
     pub(super) fn attachment_name(&self, node: &str) -> Option<String> {
         let (driver, handle) = self.csi()?;
         Some(format!("csi-{}", sha256_hex([handle, driver, node].concat().as_bytes())))
@@ -45,7 +45,7 @@ pub(super) struct AttachableDisk {
     pub(super) id: DiskId,
     /// The name of the PersistentVolume, or of the volume in the pod.
     pub(super) volume: String,
-    /// Whether only one node at a time may have it.
+    /// Whether the disk can be attached to only one node at a time.
     pub(super) is_exclusive: bool,
 }
 

@@ -1,11 +1,12 @@
-//! Attaches the disks of pods to their nodes, and detaches those that no pod needs.
+//! Attaches the disks of pods to their nodes, and detaches the disks that no pod needs.
 //!
-//! A CSI driver is asked by a VolumeAttachment; the kubelet reads `status.volumesAttached`.
+//! A VolumeAttachment requests the attach from a CSI driver; the kubelet reads
+//! `status.volumesAttached`.
 //!
-//! Invariants: an exclusive disk is requested for a second node only after the server confirmed
-//! that its first attachment is gone. A disk leaves the node's status before it is detached, and
-//! not while the node has it mounted, unless the node is lost or out of service. What is remembered
-//! here is rebuilt at the start from nodes and attachments.
+//! Invariants: an exclusive disk is requested for a second node only after the server has confirmed
+//! that its first attachment is gone. A disk is removed from the node's status before it is
+//! detached, and not while the node has it mounted, unless the node is lost or out of service. The
+//! in-memory state is rebuilt at startup from nodes and attachments.
 
 mod attaching;
 mod detaching;
@@ -39,10 +40,10 @@ use super::fields::{ClaimFields, VolumeFields};
 use super::pod_claims::{claim_key, claim_names, has_stopped, volumes_of};
 use disk::{AttachableDisk, DiskId};
 
-/// On nodes whose kubelet leaves attaching to this controller.
+/// The annotation on nodes whose kubelet leaves attaching to this controller.
 const MANAGED: &str = "volumes.kubernetes.io/controller-managed-attach-detach";
 
-/// Runs until shutdown.
+/// Runs the attach/detach controller until shutdown.
 pub async fn run(context: Context, settings: VolumeSettings) {
     let pods = context.informer();
     let it = Arc::new(DiskAttacher {
@@ -81,22 +82,23 @@ struct DiskAttacher {
     volumes: Informer<PersistentVolume>,
     drivers: Informer<CSIDriver>,
     attachments: Informer<VolumeAttachment>,
-    /// A worker takes its node's entry out while it works.
+    /// The disks of each node. A worker removes its node's entry while it reconciles the node.
     disks_by_node: Mutex<HashMap<String, NodeDisks>>,
     nodes_by_disk: Mutex<HashMap<DiskId, DiskNodes>>,
-    /// Nodes.
+    /// The keys of the nodes to reconcile.
     queue: Queue<ObjectKey>,
 }
 
-/// The disks that a node has or may have.
+/// The disks that are or may be attached to a node.
 type NodeDisks = BTreeMap<DiskId, DiskState>;
 
 #[derive(Debug)]
 struct DiskState {
     stage: DiskStage,
-    /// Since when no pod of the node needs the disk.
+    /// The time since which no pod on the node has needed the disk.
     unused_since: Option<Instant>,
-    /// What the node said last; it counts after the node is deleted.
+    /// Whether the node last reported the disk as mounted. This value is used after the node is
+    /// deleted.
     is_mounted: bool,
 }
 
@@ -108,7 +110,8 @@ impl DiskState {
 
 #[derive(Debug, PartialEq, Eq)]
 enum DiskStage {
-    /// The pods get a warning at `deadline` if the driver has not answered.
+    /// The attach is in progress. The pods get a warning at `deadline` if the driver has not
+    /// responded.
     Attaching {
         deadline: Option<Instant>,
     },
@@ -121,7 +124,7 @@ enum DiskStage {
 #[derive(Debug, Default)]
 struct DiskNodes {
     holding: BTreeSet<String>,
-    /// Nodes that are queued when a holder lets go.
+    /// The nodes that wait for the disk. They are queued when another node releases it.
     waiting: BTreeSet<String>,
 }
 
@@ -193,7 +196,8 @@ impl DiskAttacher {
         result
     }
 
-    /// One disk that fails does not hold up the others.
+    /// Attaches and detaches the disks of one node. A failure for one disk does not block the other
+    /// disks.
     async fn advance(&self, key: &ObjectKey, disks: &mut NodeDisks) -> ReconcileResult {
         let node = self.nodes.try_get(key)?;
         let is_managed = node.as_ref().is_none_or(|node| node.annotations().contains_key(MANAGED));
@@ -236,8 +240,9 @@ impl DiskAttacher {
         driver.is_none_or(|driver| driver.spec.attach_required != Some(false)).then_some(disk)
     }
 
-    /// Publishes which disks the kubelet may mount. Before a detach it always writes: the resource
-    /// version then proves that the node has not begun to use the disk meanwhile.
+    /// Publishes the disks that the kubelet may mount in the node's status. Always writes before a
+    /// detach: the resource version check then proves that the node has not started to use the disk
+    /// in the meantime.
     async fn publish(
         &self,
         node: &Node,
@@ -265,7 +270,7 @@ impl DiskAttacher {
     }
 }
 
-/// The disks in a node's status, with their device paths.
+/// Returns the attached disks in a node's status, with their device paths.
 fn published(node: &Node) -> BTreeMap<&str, &str> {
     let attached = node.status.iter().flat_map(|status| status.volumes_attached.iter().flatten());
     attached.map(|volume| (volume.name.as_str(), volume.device_path.as_str())).collect()

@@ -33,11 +33,13 @@ impl VolumeBinder {
         Ok(None)
     }
 
-    /// Records why, if the claim names a volume that it cannot have.
+    /// Chooses a volume for an unbound claim. Records an event if the claim names a volume that it
+    /// cannot bind to.
     fn choose_volume(&self, claim: &PersistentVolumeClaim) -> Option<Arc<PersistentVolume>> {
         let Some(key) = claim.volume_key() else {
             let class = claim.class().unwrap_or_default();
-            // Order: a volume that is reserved between the two reads is in both, not in neither.
+            // Order: with this order of the two reads, a volume that is reserved between them
+            // appears in both instead of in neither.
             let waits = self.waits_for_consumer(class);
             let mut volumes = if waits { Vec::new() } else { self.free_volumes.get(class) };
             volumes.extend(self.volumes_by_claim.get(&ObjectKey::of(claim).to_string()));
@@ -89,7 +91,8 @@ impl VolumeBinder {
         Ok(())
     }
 
-    /// Makes those of the four writes of a binding that are still missing.
+    /// Binds a claim to a volume. A binding takes four writes, and only the missing writes are
+    /// performed.
     async fn bind(
         &self,
         claim: &PersistentVolumeClaim,
@@ -138,7 +141,8 @@ impl VolumeBinder {
     }
 }
 
-/// Size and attributes are copied only at the moment of binding: later the resizer writes them.
+/// Returns the claim with the status of a bound claim. Size and attributes are copied only at the
+/// moment of binding, because the resizer writes them afterwards.
 fn with_bound_status(
     claim: &PersistentVolumeClaim,
     volume: &PersistentVolume,

@@ -1,4 +1,4 @@
-//! Which volume suits a claim.
+//! Matches volumes to claims.
 //!
 //! Must not know: the API.
 
@@ -11,8 +11,8 @@ use kube::ResourceExt;
 
 use crate::storage::fields::{ClaimFields, VolumeFields};
 
-/// The best of `volumes` for a claim: the one with the fewest access modes, so that versatile
-/// volumes stay free; among those a reserved one, or else the smallest.
+/// Returns the best of `volumes` for a claim. Prefers the fewest access modes, so that versatile
+/// volumes stay free, then a volume reserved for the claim, then the smallest volume.
 pub(super) fn best_volume(
     claim: &PersistentVolumeClaim,
     volumes: Vec<Arc<PersistentVolume>>,
@@ -28,7 +28,8 @@ pub(super) fn best_volume(
         .min_by_key(|it| (it.access_modes().len(), it.claim_key().is_none(), it.size()))
 }
 
-/// Why a volume cannot serve a claim, in Kubernetes' words. A reserved volume may be of any class.
+/// Returns Kubernetes' message for why a volume does not match a claim, or `None` if it matches. A
+/// volume reserved for the claim may have any storage class.
 pub(super) fn mismatch(volume: &PersistentVolume, claim: &PersistentVolumeClaim) -> Option<String> {
     if is_being_deleted(&volume.metadata) {
         return Some(format!("the volume is marked for deletion {:?}", volume.name_any()));
@@ -60,7 +61,8 @@ mod tests {
 
     use super::*;
 
-    /// The size that a claim of 15Gi gets from 10Gi, 25Gi and one more volume.
+    /// Returns the size of the volume chosen for a 15Gi claim from a 10Gi volume, a 25Gi volume and
+    /// the given volume.
     fn choice(size: &str, mut spec: Value) -> String {
         let plain =
             |size: &str| json!({"capacity": {"storage": size}, "accessModes": ["ReadWriteOnce"]});

@@ -1,9 +1,9 @@
 //! Binds claims to volumes, and reclaims the volumes of deleted claims.
 //!
 //! Invariants: the volume names its claim before the claim names its volume, and each write carries
-//! a resource version, so that no volume is given to two claims and a binder that stops half-way is
-//! continued by the next. A volume is released, and a claim is lost, only after the server itself
-//! confirmed that the other one is gone.
+//! a resource version. So no volume is given to two claims, and the next binder can complete an
+//! interrupted binding. A volume is released, or a claim marked as lost, only after the server
+//! itself has confirmed that its counterpart is gone.
 //!
 //! *Source*: phases, annotations and events of kube-controller-manager 1.37.
 
@@ -30,12 +30,12 @@ use kube::{Client, ResourceExt};
 use super::fields::{ClaimFields, VolumeFields};
 use super::{VolumeSettings, pod_claims};
 
-/// On a claim that was bound once.
+/// The annotation on a claim whose binding has been completed.
 const BIND_COMPLETED: &str = "pv.kubernetes.io/bind-completed";
-/// On a claim or volume whose partner a controller chose, not a person.
+/// The annotation on a claim or volume that was bound by a controller rather than by a user.
 const BOUND_BY_CONTROLLER: &str = "pv.kubernetes.io/bound-by-controller";
 
-/// Runs until shutdown.
+/// Runs the volume binder until shutdown.
 pub async fn run(context: Context, settings: VolumeSettings) {
     let binder = Arc::new(VolumeBinder::new(&context, settings.provisions));
     if !all_synced!(context, binder.claims, binder.volumes, binder.classes, binder.pods) {
@@ -46,7 +46,7 @@ pub async fn run(context: Context, settings: VolumeSettings) {
     on_change(&binder.classes, &binder, VolumeBinder::class_changed);
     on_change(&binder.pods, &binder, VolumeBinder::recycler_changed);
     let (name, workers) = ("persistentvolume-binder", context.workers);
-    // Several workers for claims would all choose the same volume.
+    // Claims get a single worker, because several workers would all choose the same volume.
     let claims = reconcile_keys(&context, name, 1, &binder.claim_queue, &binder, |it, key| {
         it.reconcile_claim(key).boxed()
     });
@@ -69,11 +69,11 @@ struct VolumeBinder {
     volumes: Informer<PersistentVolume>,
     classes: Informer<StorageClass>,
     pods: Informer<Pod>,
-    /// By class.
+    /// The pending claims, by storage class.
     pending_claims: Lookup<PersistentVolumeClaim>,
-    /// By class.
+    /// The volumes without a claim, by storage class.
     free_volumes: Lookup<PersistentVolume>,
-    /// By reclaim policy.
+    /// The released or failed volumes, by reclaim policy.
     released_volumes: Lookup<PersistentVolume>,
     claims_by_volume: Lookup<PersistentVolumeClaim>,
     volumes_by_claim: Lookup<PersistentVolume>,
@@ -95,7 +95,7 @@ impl VolumeBinder {
                 let class = || claim.class().unwrap_or_default().to_owned();
                 Vec::from_iter((claim.phase() == "Pending").then(class))
             }),
-            // Order: a volume enters this lookup before it leaves the free ones.
+            // Order: a volume enters this lookup before it leaves `free_volumes`.
             volumes_by_claim: Lookup::new(&volumes, |volume| {
                 Vec::from_iter(volume.claim_key().map(|key| key.to_string()))
             }),
@@ -147,13 +147,13 @@ impl VolumeBinder {
         }
     }
 
-    /// Whether the scheduler, not the binder, chooses the volumes of this class.
+    /// Returns whether the scheduler, rather than the binder, chooses the volumes of this class.
     fn waits_for_consumer(&self, class: &str) -> bool {
         let class = self.classes.get(&ObjectKey::new("", class));
         class.is_some_and(|it| it.volume_binding_mode.as_deref() == Some("WaitForFirstConsumer"))
     }
 
-    /// The pods that name a claim and have not stopped.
+    /// Returns the pods that reference a claim and have not stopped.
     fn users_of(&self, claim: &ObjectKey) -> Vec<Arc<Pod>> {
         let mut pods = self.pods_by_claim.get(&claim.to_string());
         pods.retain(|pod| !pod_claims::has_stopped(pod));

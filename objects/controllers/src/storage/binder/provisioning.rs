@@ -1,4 +1,5 @@
-//! Claims that no volume suits: the default class, and the annotations that provisioners act on.
+//! Handles claims without a matching volume: assigns the default storage class, and sets the
+//! annotations that provisioners act on.
 
 use std::cmp::Reverse;
 
@@ -17,18 +18,20 @@ use crate::storage::migration::driver_for;
 
 pub(super) const PROVISIONED_BY: &str = "pv.kubernetes.io/provisioned-by";
 pub(super) const MIGRATED_TO: &str = "pv.kubernetes.io/migrated-to";
-/// Keeps a volume of a built-in plugin until the binder has reclaimed it.
+/// The finalizer that keeps a volume of an in-tree plugin until the binder has reclaimed it.
 pub(super) const BINDER_FINALIZER: &str = "kubernetes.io/pv-controller";
-/// The prefix of the plugins that no external provisioner serves.
+/// The name prefix of in-tree plugins, which no external provisioner serves.
 pub(super) const BUILT_IN: &str = "kubernetes.io/";
 const PROVISIONER_FINALIZER: &str = "external-provisioner.volume.kubernetes.io/finalizer";
 const PROVISIONER: [&str; 2] =
     ["volume.kubernetes.io/storage-provisioner", "volume.beta.kubernetes.io/storage-provisioner"];
-/// The scheduler writes it when the first consumer has a node.
+/// The claim annotation that the scheduler sets when it has chosen a node for the claim's first
+/// consumer.
 const SELECTED_NODE: &str = "volume.kubernetes.io/selected-node";
 
 impl VolumeBinder {
-    /// Takes the next step towards a volume, or records what the claim waits for.
+    /// Takes the next step to provision a volume for the claim, or records an event that explains
+    /// what the claim waits for.
     pub(super) async fn ask_for_volume(
         &self,
         mut claim: PersistentVolumeClaim,
@@ -56,7 +59,7 @@ impl VolumeBinder {
         Ok(())
     }
 
-    /// The newest of the default classes.
+    /// Returns the name of the newest default storage class.
     fn default_class(&self) -> Option<String> {
         let defaults = self.classes.list().into_iter().filter(|class| is_default(class));
         let newest = defaults.map(|it| (Reverse(it.creation_timestamp()), it.name_any())).min();
@@ -117,7 +120,8 @@ pub(super) fn is_default(class: &StorageClass) -> bool {
     keys.iter().any(|key| class.annotations().get(*key).is_some_and(|value| value == "true"))
 }
 
-/// The claim with the annotation that its provisioner needs; none if it is right already.
+/// Returns the claim with the CSI migration annotation that its provisioner needs, or `None` if no
+/// change is needed.
 pub(super) fn with_claim_marks(claim: &PersistentVolumeClaim) -> Option<PersistentVolumeClaim> {
     let provisioner = PROVISIONER.iter().find_map(|key| claim.annotations().get(*key))?;
     let mut marked = claim.clone();
@@ -125,8 +129,8 @@ pub(super) fn with_claim_marks(claim: &PersistentVolumeClaim) -> Option<Persiste
     (marked.annotations() != claim.annotations()).then_some(marked)
 }
 
-/// The volume with the annotation and finalizers that its provisioner needs; none if they are right
-/// already.
+/// Returns the volume with the CSI migration annotation and the finalizers that its provisioner
+/// needs, or `None` if no change is needed.
 pub(super) fn with_volume_marks(volume: &PersistentVolume) -> Option<PersistentVolume> {
     let provisioner = volume.annotations().get(PROVISIONED_BY)?;
     let mut marked = volume.clone();

@@ -1,7 +1,8 @@
 //! The reclaim policy `Recycle`: a pod empties the volume, which is then available again.
 //!
-//! Invariants: the pod is created only after the server confirmed that the volume is still
-//! released; only the success of a pod that was made for this release frees the volume.
+//! Invariants: the recycler pod is created only after the server has confirmed that the volume is
+//! still released. The volume is freed only by the success of a pod that was created for this
+//! release.
 
 use controller_runtime::api::Api;
 use controller_runtime::api::requests::{create, delete};
@@ -18,9 +19,10 @@ use crate::storage::fields::VolumeFields;
 
 const POD_PREFIX: &str = "recycler-for-";
 const FAILED: &str = "VolumeFailedRecycle";
-/// On the pod: the uid of the claim whose data it removes.
+/// The annotation on a recycler pod with the UID of the claim whose data the pod removes.
 const FORMER_CLAIM: &str = "engram/recycled-claim";
-/// Compat: kube-controller-manager's image, which clusters without internet have mirrored.
+/// The recycler image. Compat: kube-controller-manager uses the same image, so air-gapped clusters
+/// have mirrored it.
 const IMAGE: &str = "registry.k8s.io/build-image/debian-base:bookworm-v1.0.6";
 const SECONDS_PER_GIB: i128 = 30;
 
@@ -38,7 +40,8 @@ impl VolumeBinder {
     pub(super) async fn recycle(&self, volume: &PersistentVolume) -> Result<(), Error> {
         let claim = volume.claim_key().unwrap_or_default();
         let users = self.users_of(&claim);
-        // If a new claim has the name, the pods mean that one.
+        // If a new claim has the same name, the pods refer to the new claim and do not block
+        // recycling.
         if !users.is_empty() && self.claims.get(&claim).is_none() {
             let names: Vec<_> = users.iter().map(|pod| ObjectKey::of(&**pod).to_string()).collect();
             self.recorder.normal(
@@ -87,7 +90,7 @@ impl VolumeBinder {
     }
 }
 
-/// None for the types of volumes that cannot be recycled.
+/// Builds the recycler pod for a volume. Returns `None` for volume types that cannot be recycled.
 fn recycler_pod(volume: &PersistentVolume) -> Option<Pod> {
     let spec = volume.spec.as_ref()?;
     let (kind, source, seconds_min) = match (&spec.host_path, &spec.nfs) {
@@ -115,6 +118,7 @@ fn recycler_pod(volume: &PersistentVolume) -> Option<Pod> {
             }],
         },
     });
-    // From text: reading a pod from a `Value` would put a second pod parser into the binary.
+    // Parse from text, because deserializing a pod from a `Value` would add a second pod parser to
+    // the binary.
     serde_json::from_str(&pod.to_string()).ok()
 }

@@ -43,7 +43,7 @@ impl VolumeBinder {
         Ok(None)
     }
 
-    /// The claim with the uid that the volume names, if it still exists.
+    /// Returns the claim whose UID the volume references, if that claim still exists.
     async fn claim_of(
         &self,
         volume: &PersistentVolume,
@@ -81,7 +81,7 @@ impl VolumeBinder {
         self.recorder.warning(claim, "VolumeMismatch", message(&names[0], ""));
     }
 
-    /// Frees the volume. A reservation that a person made stays.
+    /// Unbinds the volume from its claim. A reservation that a user made is kept.
     pub(super) async fn unbind(&self, volume: &PersistentVolume) -> Result<(), Error> {
         let mut volume = volume.clone();
         let by_person = volume.annotations_mut().remove(BOUND_BY_CONTROLLER).is_none();
@@ -158,7 +158,8 @@ fn has_external_deleter(volume: &PersistentVolume) -> bool {
     provisioner(volume).map_or(is_csi, |name| !name.starts_with(BUILT_IN))
 }
 
-/// Why the binder cannot delete a volume. Compat: only host paths below `/tmp` are deletable.
+/// Returns the reason why the binder cannot delete a volume, if any. Compat: only host paths below
+/// `/tmp` are deletable.
 fn deletion_obstacle(volume: &PersistentVolume) -> Option<String> {
     let spec = volume.spec.as_ref()?;
     match (provisioner(volume), &spec.host_path) {

@@ -1,4 +1,4 @@
-//! Writes the volume for a claim whose pod has a node.
+//! Creates the PersistentVolume for a claim whose pod has been assigned a node.
 
 use controller_runtime::api::requests::{create, update};
 use controller_runtime::error::{ReconcileResult, is_already_exists};
@@ -42,7 +42,7 @@ impl FolderProvisioner {
         let mut claim = PersistentVolumeClaim::clone(&claim);
         let node = claim.annotations_mut().remove(SELECTED_NODE);
         if node.is_some_and(|name| self.nodes.get(&ObjectKey::new("", name)).is_none()) {
-            // Without the annotation, the scheduler chooses again.
+            // Removing the selected-node annotation makes the scheduler choose another node.
             update(&self.client, &claim).await?;
         }
         Ok(Some(RETRY_PERIOD))
@@ -84,7 +84,7 @@ impl FolderProvisioner {
                 "storageClassName": class.metadata.name,
             },
         });
-        // As text: the binary has that decoder already.
+        // Parse from text, because the binary already contains that decoder.
         serde_json::from_str(&volume.to_string()).map_err(|error| error.to_string())
     }
 }

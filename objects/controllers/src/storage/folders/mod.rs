@@ -1,8 +1,9 @@
 //! The provisioner `engram.dev/folders`: a volume is a folder on the node of its first pod.
 //!
-//! The controller writes the volumes, and each node ([`serve_node`]) makes and removes its own
-//! folders. They talk through annotations of the Node, so a node needs no rights but a kubelet's:
-//! `folders.engram.dev/VOLUME` is `create` or `delete`, and the node appends `: done` or the error.
+//! The controller creates the volumes, and each node ([`serve_node`]) creates and removes its own
+//! folders. They communicate through annotations on the Node, so a node needs only a kubelet's
+//! permissions: `folders.engram.dev/VOLUME` is `create` or `delete`, and the node appends `: done`
+//! or the error.
 //!
 //! Invariant: a node never takes a path from the API, only a name below its own root.
 
@@ -25,23 +26,23 @@ use kube::{Client, ResourceExt};
 
 pub use on_node::serve_node;
 
-/// What a StorageClass names.
+/// The provisioner name to use in a StorageClass.
 pub const PROVISIONER: &str = "engram.dev/folders";
-/// On a node: the folder that holds its volumes.
+/// The node annotation with the folder that holds the node's volumes.
 const ROOT: &str = "engram.dev/folders-root";
-/// On a node, before the name of a volume.
+/// The prefix of the node annotations that carry tasks. The volume's name follows the prefix.
 const TASK_PREFIX: &str = "folders.engram.dev/";
 const CREATE: &str = "create";
 const DELETE: &str = "delete";
 const DONE: &str = "done";
-/// On a volume: the node that has its folder.
+/// The volume annotation with the node that holds the volume's folder.
 const NODE: &str = "engram.dev/folder-node";
-/// On a volume, until its folder exists.
+/// The annotation that a volume has until its folder exists.
 const PENDING: &str = "engram.dev/folder-pending";
-/// Keeps a volume until its folder is reclaimed.
+/// The finalizer that keeps a volume until its folder is reclaimed.
 const FINALIZER: &str = "engram.dev/folder";
 
-/// Runs until shutdown.
+/// Runs the folder provisioner until shutdown.
 pub async fn run(context: Context) {
     let it = Arc::new(FolderProvisioner {
         client: context.client.clone(),
@@ -76,7 +77,7 @@ struct FolderProvisioner {
     classes: Informer<StorageClass>,
     nodes: Informer<Node>,
     volumes: Informer<PersistentVolume>,
-    /// Claims, and volumes, whose keys have no namespace.
+    /// The keys of the claims and volumes to reconcile. A volume's key has no namespace.
     queue: Queue<ObjectKey>,
 }
 
@@ -86,7 +87,7 @@ impl FolderProvisioner {
     }
 }
 
-/// Names of volumes, each with its task or the answer to it.
+/// Returns the volume names in a node's task annotations, each with its task or the task's result.
 fn tasks(node: &Node) -> impl Iterator<Item = (&str, &str)> {
     let annotations = node.annotations().iter();
     annotations.filter_map(|(key, task)| Some((key.strip_prefix(TASK_PREFIX)?, task.as_str())))

@@ -1,4 +1,5 @@
-//! The node's side: makes and removes folders as the annotations of its Node ask.
+//! The node's side of the folder provisioner: creates and removes folders as requested by the
+//! annotations on its Node.
 
 use std::fs::{self, DirBuilder, Permissions};
 use std::io::{self, ErrorKind};
@@ -18,8 +19,8 @@ use tokio_util::sync::CancellationToken;
 use super::volumes::RETRY_PERIOD;
 use super::{CREATE, DELETE, DONE, ROOT, TASK_PREFIX, tasks};
 
-/// Keeps the volumes of one node in `root`, an absolute path, until `shutdown`. The client needs
-/// the rights of that node's kubelet.
+/// Manages the volume folders of one node in `root`, an absolute path, until `shutdown`. The client
+/// needs the permissions of that node's kubelet.
 pub async fn serve_node(
     client: Client,
     node_name: String,
@@ -36,14 +37,14 @@ pub async fn serve_node(
         });
     });
     let work = async {
-        // The timeout repeats the tasks and the answers that failed.
+        // The timeout retries failed tasks and failed writes of their results.
         while !matches!(tokio::time::timeout(RETRY_PERIOD, latest.changed()).await, Ok(Err(_))) {
             let Some(node) = latest.borrow_and_update().clone() else { continue };
             let changes = do_tasks(&node, &root).await;
             if changes.is_empty() {
                 continue;
             }
-            // With the version, an answer cannot replace a newer task.
+            // The resource version prevents a result from overwriting a newer task.
             let metadata =
                 json!({"resourceVersion": node.resource_version(), "annotations": changes});
             if let Err(error) = patch(&client, &node, json!({"metadata": metadata})).await {
@@ -57,7 +58,7 @@ pub async fn serve_node(
     }
 }
 
-/// Returns the annotations that must change.
+/// Performs the node's pending tasks, and returns the annotations that must change.
 async fn do_tasks(node: &Node, root: &Path) -> Map<String, Value> {
     let mut changes = Map::new();
     changes.insert(ROOT.to_owned(), root.to_string_lossy().into());
@@ -88,12 +89,13 @@ fn do_task(root: &Path, volume: &str, task: &str) -> io::Result<()> {
     match task {
         CREATE if folder.is_symlink() => Err(io::Error::other("a link has its name")),
         CREATE => {
-            // A pod may run as any user. The root keeps the machine's other users out.
+            // The folder is world-writable, because a pod may run as any user. The permissions of
+            // the root folder keep the machine's other users out.
             DirBuilder::new().recursive(true).mode(0o700).create(&folder)?;
             fs::set_permissions(&folder, Permissions::from_mode(0o777))?;
             fs::File::open(root)?.sync_all()
         }
-        // This removes links, and not what they lead to.
+        // `remove_dir_all` removes symbolic links without following them.
         DELETE => match fs::remove_dir_all(&folder) {
             Err(error) if error.kind() == ErrorKind::NotFound => Ok(()),
             result => result,

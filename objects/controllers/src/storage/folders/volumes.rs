@@ -1,4 +1,5 @@
-//! Has a volume's node make its folder, and remove it when the volume is reclaimed.
+//! Instructs a volume's node to create the volume's folder, and to remove the folder when the
+//! volume is reclaimed.
 //!
 //! Invariant: a folder is deleted only for a Released volume whose policy is Delete.
 
@@ -18,7 +19,7 @@ use super::{
 };
 use crate::storage::fields::VolumeFields;
 
-/// The pause after a failure that only a person can mend.
+/// The retry interval after a failure that only an administrator can fix.
 pub(super) const RETRY_PERIOD: Duration = Duration::from_secs(15);
 
 impl FolderProvisioner {

@@ -1,8 +1,8 @@
-//! VolumeAttributesClasses: one that a claim or a volume names stays until none does.
+//! Protects a VolumeAttributesClass from deletion while a claim or a volume references it.
 //!
-//! Only the informers are asked, as a list of all claims and volumes is expensive in a large
-//! cluster. A claim that is created in the moment of the deletion may therefore name a class that
-//! is gone; its provisioner reports that.
+//! Only the informers are consulted, because listing all claims and volumes is expensive in a large
+//! cluster. A claim that is created at the moment of the deletion may therefore reference a class
+//! that is gone; its provisioner reports that.
 
 use std::sync::Arc;
 
@@ -18,7 +18,7 @@ use super::cluster_scoped::Protection;
 
 const FINALIZER: &str = "kubernetes.io/vac-protection";
 
-/// Runs until shutdown.
+/// Runs the VolumeAttributesClass protection controller until shutdown.
 pub async fn run(context: Context) {
     let protection = Protection {
         controller: "volumeattributesclass-protection",
@@ -41,9 +41,10 @@ pub async fn run(context: Context) {
     protection.run(context, is_used).await;
 }
 
-/// A kind whose objects name classes.
+/// A kind whose objects reference VolumeAttributesClasses.
 trait NamesClasses: InformerKind {
-    /// The classes that the object has, is to have, or is being changed to.
+    /// Returns the object's current and desired classes, and the target class of a modification in
+    /// progress.
     fn classes(&self) -> Vec<&str>;
 }
 
@@ -70,7 +71,7 @@ fn by_class<K: NamesClasses>(informer: &Informer<K>) -> Lookup<K> {
     Lookup::new(informer, |object| object.classes().into_iter().map(str::to_owned).collect())
 }
 
-/// Asks for a look at classes that an object no longer names.
+/// Queues a class when an object stops referencing it.
 fn wake_left_classes<K: NamesClasses>(informer: &Informer<K>, queue: &Queue<String>) {
     on_change(informer, &Arc::new(queue.clone()), |queue, change| {
         let left = match change {

@@ -1,9 +1,10 @@
-//! Claims: one that a pod uses stays until the pod is gone. A bound claim also shows since when no
-//! pod uses it, in the condition `Unused`.
+//! Protects a claim from deletion while a pod uses it. Also maintains the condition `Unused`, which
+//! shows since when no pod has used a bound claim.
 //!
-//! Invariant: a claim is released only after the server itself listed the pods, as the informer
-//! may not know the newest pod yet. One such list serves all claims of a namespace that are deleted
-//! together: the queue's keys are namespaces. The condition needs no list: a late pod corrects it.
+//! Invariant: a claim's finalizer is removed only after listing the pods from the server, because
+//! the informer may not know the newest pod yet. The queue's keys are namespaces, so one list
+//! serves all claims of a namespace that are deleted together. The condition needs no list: it is
+//! corrected when a late pod appears.
 
 mod usage;
 
@@ -37,10 +38,11 @@ use usage::ClaimUsage;
 const FINALIZER: &str = "kubernetes.io/pvc-protection";
 const UNUSED: &str = "Unused";
 const PAGE_PODS: u32 = 500;
-/// Many pods of one namespace come and go together: a namespace rests this long between two looks.
+/// The minimum interval between two reconciles of a namespace, because many of its pods are often
+/// created or deleted together.
 const PACE: Duration = Duration::from_millis(100);
 
-/// Runs until shutdown.
+/// Runs the claim protection controller until shutdown.
 pub async fn run(context: Context) {
     let controller = Arc::new(ClaimProtection {
         clock: context.clock,
@@ -77,16 +79,16 @@ pub async fn run(context: Context) {
     .await;
 }
 
-/// Whether there may be something to write about a claim as it is now.
+/// Returns whether the claim's finalizer or condition may need an update.
 fn needs_a_look(claim: &PersistentVolumeClaim) -> bool {
     let meta = &claim.metadata;
     super::is_held_by(FINALIZER, meta) || super::lacks(FINALIZER, meta) || is_bound(claim)
 }
 
-/// Whether a change of a pod may change which claims are used.
+/// Returns whether a change of a pod may change which claims are in use.
 fn changes_usage(change: &Change<Pod>) -> bool {
     let Change::Updated { old, new } = change else { return true };
-    // Another pod of the same name: what the old one used is free now.
+    // A different UID means that the pod was replaced, which frees the claims of the old pod.
     old.metadata.uid != new.metadata.uid || usage::stage(old) != usage::stage(new)
 }
 
@@ -95,9 +97,9 @@ struct ClaimProtection {
     claims: Informer<PersistentVolumeClaim>,
     pods: Informer<Pod>,
     pods_by_claim: Lookup<Pod>,
-    /// The claims to look at, by namespace.
+    /// The claims to reconcile, by namespace.
     changed: Mutex<HashMap<String, BTreeSet<ObjectKey>>>,
-    /// Namespaces.
+    /// The namespaces to reconcile.
     queue: Queue<String>,
     clock: Clock,
 }
@@ -146,8 +148,8 @@ impl ClaimProtection {
         failure.map_or(Ok(None), Err)
     }
 
-    /// A list leaves out a pod that the server cannot read, and that pod may use any claim. A list
-    /// of metadata has it, without a uid.
+    /// Fails if the namespace has a pod that the server cannot decode. A normal list omits such a
+    /// pod, although it may use any claim. A metadata-only list includes the pod, without a UID.
     async fn check_pods_readable(&self, namespace: &str) -> Result<(), Error> {
         let api = Api::<PartialObjectMeta<Pod>>::namespaced(self.client.clone(), namespace);
         let pods = api.list(&ListParams::default()).await?;
@@ -188,7 +190,7 @@ impl ClaimProtection {
     }
 }
 
-/// What is to be written of a claim next.
+/// The next update to write to a claim.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum DueChange {
     AddFinalizer,
@@ -199,7 +201,8 @@ enum DueChange {
     ShowUnused,
 }
 
-/// The next change of a claim; the one after it is found when the first is seen.
+/// Returns the next update for a claim. Any further update is found after the informer shows this
+/// update.
 fn due(claim: &PersistentVolumeClaim, usage: &ClaimUsage) -> Option<DueChange> {
     let meta = &claim.metadata;
     if is_being_deleted(meta) {
@@ -209,7 +212,7 @@ fn due(claim: &PersistentVolumeClaim, usage: &ClaimUsage) -> Option<DueChange> {
     if super::lacks(FINALIZER, meta) {
         return Some(DueChange::AddFinalizer);
     }
-    // Only the controller that binds claims writes the status of others.
+    // Only the volume binder writes the status of unbound claims.
     if !is_bound(claim) {
         return None;
     }

@@ -1,6 +1,6 @@
-//! The protection of objects that live in no namespace.
+//! Deletion protection for cluster-scoped objects.
 //!
-//! Must not know: what makes an object used.
+//! Must not know: how to determine whether an object is in use.
 
 use std::sync::Arc;
 
@@ -15,13 +15,14 @@ use futures::FutureExt as _;
 use kube::ResourceExt;
 use kube::core::ClusterResourceScope;
 
-/// The protection of one kind.
+/// The protection controller for one cluster-scoped kind.
 pub(super) struct Protection<K> {
     /// The controller's name in the log.
     pub(super) controller: &'static str,
     pub(super) finalizer: &'static str,
     pub(super) objects: Informer<K>,
-    /// Names of objects to look at; who learns that an object is no longer used adds it.
+    /// The names of the objects to reconcile. The caller adds an object when it may have become
+    /// unused.
     pub(super) queue: Queue<String>,
 }
 
@@ -29,7 +30,7 @@ impl<K: InformerKind> Protection<K>
 where
     K: kube::Resource<Scope = ClusterResourceScope>,
 {
-    /// Runs until shutdown. `is_used` is asked about objects that are being deleted.
+    /// Runs the controller until shutdown. `is_used` is called for objects that are being deleted.
     pub(super) async fn run(
         self,
         context: Context,

@@ -1,9 +1,9 @@
-//! Protection finalizers: an object that is deleted while in use stays until it is no longer used.
+//! Protection finalizers: an object that is deleted while in use stays until it is unused.
 //!
-//! The API server adds the finalizers. The controllers here remove them from objects that are being
-//! deleted and not in use, and add them to objects that an older server made without.
+//! The API server adds the finalizers. These controllers remove them from objects that are being
+//! deleted and are not in use, and add them to objects that an older server created without them.
 //!
-//! Invariant: a finalizer is changed only on the very version of the object that was judged.
+//! Invariant: a finalizer is changed only on the exact version of the object that was checked.
 //!
 //! *Source*: the protection controllers of kube-controller-manager 1.37.
 
@@ -19,12 +19,12 @@ use controller_runtime::objects::ownership::is_being_deleted;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 use serde_json::json;
 
-/// Whether the object is being deleted and the finalizer holds it.
+/// Returns whether the object is being deleted and still has the finalizer.
 fn is_held_by(finalizer: &str, meta: &ObjectMeta) -> bool {
     is_being_deleted(meta) && has(finalizer, meta)
 }
 
-/// Whether the object should have the finalizer and does not.
+/// Returns whether the object should have the finalizer but lacks it.
 fn lacks(finalizer: &str, meta: &ObjectMeta) -> bool {
     !is_being_deleted(meta) && !has(finalizer, meta)
 }

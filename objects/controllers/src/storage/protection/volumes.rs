@@ -1,4 +1,4 @@
-//! Volumes: one that a claim is bound to stays until it is released.
+//! Protects a PersistentVolume from deletion while it is bound to a claim.
 
 use controller_runtime::context::Context;
 use controller_runtime::controller::all_synced;
@@ -9,7 +9,7 @@ use super::cluster_scoped::Protection;
 
 const FINALIZER: &str = "kubernetes.io/pv-protection";
 
-/// Runs until shutdown.
+/// Runs the volume protection controller until shutdown.
 pub async fn run(context: Context) {
     let protection = Protection {
         controller: "persistentvolume-protection",
@@ -22,7 +22,7 @@ pub async fn run(context: Context) {
     }
 }
 
-/// The phase is written by the controller that binds volumes.
+/// Returns whether the volume's phase, which the volume binder writes, is `Bound`.
 fn is_bound(volume: &PersistentVolume) -> bool {
     let phase = volume.status.as_ref().and_then(|status| status.phase.as_deref());
     phase == Some("Bound")

@@ -37,7 +37,7 @@ impl PluginArgs {
             "NodeResourcesFit" => from_value(args).map(|args| self.fit = args),
             "PodTopologySpread" => from_value(args).map(|args| self.spread = args),
             "VolumeBinding" => from_value(args).map(|args| self.volume_binding = args),
-            // Compat: arguments for other plugins are no error.
+            // Compat: arguments for other plugins are ignored without an error.
             _ => Ok(()),
         };
         outcome.map_err(|error| error.to_string())?;
@@ -83,7 +83,7 @@ pub(crate) struct ResourceWeight {
 #[derive(Debug, Deserialize)]
 #[serde(default, deny_unknown_fields, rename_all = "camelCase")]
 pub(crate) struct DeviceArgs {
-    /// For one node; zero for no limit.
+    /// The time limit for allocating devices on one node. Zero means no limit.
     pub(crate) filter_timeout: ConfigDuration,
     pub(crate) binding_timeout: ConfigDuration,
 }
@@ -150,7 +150,8 @@ pub(crate) struct CurvePoint {
     score: u32,
 }
 
-/// The score from 0 to 100 on the straight lines between the points, which have 0 to 10.
+/// Returns a score from 0 to 100 by linear interpolation between the curve's points, whose own
+/// scores range from 0 to 10.
 pub(crate) fn score_on_curve(curve: &[CurvePoint], percent: i64) -> i64 {
     let points = curve.iter().map(|it| (i64::from(it.utilization), i64::from(it.score) * 10));
     match (points.clone().rfind(|it| it.0 < percent), points.clone().find(|it| it.0 >= percent)) {
@@ -208,7 +209,7 @@ pub(crate) struct PreemptionArgs {
 }
 
 impl PreemptionArgs {
-    /// How many candidates are enough to choose from.
+    /// Returns how many preemption candidates are enough to stop the search among `nodes` nodes.
     pub(crate) fn candidates_among(&self, nodes: usize) -> usize {
         let share = nodes * self.min_candidate_nodes_percentage.unwrap_or(10) as usize / 100;
         share.max(self.min_candidate_nodes_absolute.unwrap_or(100))
@@ -230,7 +231,7 @@ pub(crate) enum SpreadDefaulting {
 }
 
 impl SpreadArgs {
-    /// The constraints for pods that have none.
+    /// Returns the default topology spread constraints, for pods that specify none.
     pub(crate) fn constraints(&self) -> &[TopologySpreadConstraint] {
         static SYSTEM: LazyLock<[TopologySpreadConstraint; 2]> = LazyLock::new(|| {
             [(HOSTNAME_LABEL, 3), ("topology.kubernetes.io/zone", 5)].map(|(key, max_skew)| {

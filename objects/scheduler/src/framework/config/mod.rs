@@ -1,6 +1,7 @@
 //! kube-scheduler's configuration file, `KubeSchedulerConfiguration`.
 //!
-//! Invariant: an unknown field or plugin is an error; a field without effect here is logged.
+//! Invariant: an unknown field or plugin is an error; a field that has no effect in Engram is
+//! logged.
 
 pub(crate) mod args;
 mod profile;
@@ -21,7 +22,8 @@ pub(crate) use profile::SchedulerProfile;
 
 const API_VERSION: &str = "kubescheduler.config.k8s.io/v1";
 const KIND: &str = "KubeSchedulerConfiguration";
-/// Fields about kube-scheduler's process. Here the flags of the controllers decide these things.
+/// The fields that configure the kube-scheduler process. Engram ignores them and uses the
+/// controllers' flags instead.
 const PROCESS_FIELDS: [&str; 6] = [
     "clientConnection",
     "delayCacheUntilActive",
@@ -45,7 +47,8 @@ pub enum SchedulerConfigError {
     Invalid(String),
 }
 
-/// The scheduler's profiles and extenders. The default is kube-scheduler's.
+/// The scheduler's profiles and extenders. The default matches kube-scheduler's default
+/// configuration.
 #[derive(Debug, Clone)]
 pub struct SchedulerConfig {
     pub(crate) profiles: BTreeMap<String, Arc<SchedulerProfile>>,
@@ -72,10 +75,11 @@ impl Default for SchedulerConfig {
 }
 
 impl SchedulerConfig {
-    /// Reads a `KubeSchedulerConfiguration` in YAML or JSON.
+    /// Parses a `KubeSchedulerConfiguration` in YAML or JSON.
     ///
     /// # Errors
-    /// The first field that is unknown or invalid.
+    ///
+    /// Returns a message about the first field that is unknown or invalid.
     pub fn parse(text: &str) -> Result<Self, SchedulerConfigError> {
         let mut tree: Value = serde_saphyr::from_str(text).map_err(Box::new)?;
         remove_nulls(&mut tree);
@@ -131,7 +135,8 @@ impl SchedulerFile {
     }
 }
 
-/// Compat: a field without a value is a missing field. The YAML parser limits the depth.
+/// Removes null fields recursively. The YAML parser limits the depth. Compat: a field without a
+/// value counts as missing.
 fn remove_nulls(tree: &mut Value) {
     match tree {
         Value::Object(fields) => {

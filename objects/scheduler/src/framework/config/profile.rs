@@ -11,8 +11,8 @@ use crate::framework::plugins::{PLUGINS, SchedulerPlugin};
 
 type WeightedPlugins = Vec<(&'static SchedulerPlugin, i64)>;
 
-/// Extension points that cannot be switched by themselves: a plugin's work there goes with its
-/// filter or score.
+/// The extension points that cannot be configured separately: a plugin's work at these points is
+/// enabled together with its filter or score.
 const DEPENDENT_POINTS: [&str; 9] = [
     "preFilter",
     "preScore",
@@ -33,7 +33,7 @@ pub(crate) struct SchedulerProfile {
     pub(crate) waits_for_claims: bool,
     pub(crate) frees_claims: bool,
     pub(crate) preempts: bool,
-    /// 0 lets it fall with the size of the cluster.
+    /// The percentage of nodes to score. With 0, the percentage decreases as the cluster grows.
     pub(crate) percentage_to_score: usize,
     pub(crate) args: PluginArgs,
 }
@@ -44,7 +44,7 @@ impl SchedulerProfile {
     }
 }
 
-/// A profile as the file has it.
+/// A profile as written in the configuration file.
 #[derive(Default, Deserialize)]
 #[serde(default, deny_unknown_fields, rename_all = "camelCase")]
 pub(super) struct ProfileEntry {
@@ -114,7 +114,8 @@ impl ProfileEntry {
         Ok(profile)
     }
 
-    /// The plugins at an extension point: those it inherits, changed by its switches.
+    /// Returns the plugins of an extension point: the inherited plugins, adjusted by the point's
+    /// `enabled` and `disabled` lists.
     fn take_point(
         &mut self,
         point: &str,
@@ -134,7 +135,8 @@ impl ProfileEntry {
             require(extends(plugin, point), &error("does not extend this point"))?;
             require(names.insert(name), &error("is already registered"))?;
             let entry = (plugin, i64::from(*weight.max(&1)));
-            // Compat: an inherited plugin that a single point names again runs before the others.
+            // Compat: an inherited plugin that is enabled again at a specific extension point runs
+            // before the other plugins.
             match position(&plugins, name) {
                 Some(at) if point == "multiPoint" => plugins[at] = entry,
                 Some(at) => {

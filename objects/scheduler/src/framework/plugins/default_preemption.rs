@@ -1,7 +1,7 @@
 //! `DefaultPreemption`: finds the node on which deleting pods of lower priority does least harm.
 //!
-//! Invariants: every victim has a lower priority than the pod, and is in its way. Disruption
-//! budgets steer the choice but do not forbid it.
+//! Invariants: every victim has a lower priority than the pod and prevents it from fitting.
+//! Disruption budgets influence the choice of victims but never forbid a preemption.
 
 use std::cmp::Reverse;
 use std::collections::HashMap;
@@ -24,12 +24,13 @@ pub(crate) const VICTIM_REASON: &str = "PreemptionByScheduler";
 #[derive(Debug, Clone, Default)]
 pub(crate) struct Preemption {
     pub(crate) node: String,
-    /// Empty if the pod only keeps its nomination.
+    /// The pods to delete. Empty if the preemptor only keeps its existing nomination.
     pub(crate) victims: Vec<Arc<PodInfo>>,
     pub(crate) budget_violations: u64,
 }
 
-/// Returns what to do, and the words for the pod's condition.
+/// Looks for pods to preempt. Returns the preemption, if any, and the message for the pod's
+/// condition.
 pub(crate) async fn attempt(
     cycle: &Cycle<'_>,
     chain: &FilterChain<'_>,
@@ -88,8 +89,9 @@ fn is_victim(pod: &PodInfo) -> bool {
             .is_some_and(|it| it.status == "True" && it.reason.as_deref() == Some(VICTIM_REASON))
 }
 
-/// Takes all lower pods away, then puts back each that leaves room: the protected and the
-/// important ones first.
+/// Selects the victims on a node. Removes all pods of lower priority, then adds back each pod with
+/// which the preemptor still fits. Pods protected by a disruption budget and more important pods
+/// are added back first.
 fn victims_on(
     cycle: &Cycle<'_>,
     chain: &FilterChain<'_>,
@@ -118,7 +120,8 @@ fn victims_on(
     Ok(Preemption { node: node.name.clone(), victims, budget_violations })
 }
 
-/// Charges the pod to its budgets; `spent` has what other victims took of them.
+/// Charges the pod against its disruption budgets, and returns whether a budget is exceeded.
+/// `spent` holds the disruptions already charged for other victims.
 fn exceeds_budget(cycle: &Cycle<'_>, pod: &PodInfo, spent: &mut HashMap<ObjectKey, i32>) -> bool {
     cycle.objects.budgets.may_select(&pod.object.metadata).iter().any(|budget| {
         let selector = budget.spec.as_ref().and_then(|spec| spec.selector.as_ref());
@@ -135,7 +138,8 @@ fn exceeds_budget(cycle: &Cycle<'_>, pod: &PodInfo, spent: &mut HashMap<ObjectKe
     })
 }
 
-/// Of two pods with one priority, the one that has run longer is the more important.
+/// Returns a sort key for the importance of a pod. At equal priority, the pod that has run longer
+/// is more important.
 fn importance(pod: &PodInfo) -> (i32, Reverse<Timestamp>) {
     let start = pod.object.status.as_ref().and_then(|status| status.start_time.as_ref());
     (pod.priority, Reverse(start.map_or(Timestamp::MAX, |time| time.0)))
@@ -144,7 +148,8 @@ fn importance(pod: &PodInfo) -> (i32, Reverse<Timestamp>) {
 fn harm(candidate: &Preemption) -> impl Ord + use<> {
     let victims = &candidate.victims;
     let (priority, age) = victims.iter().map(|pod| importance(pod)).max().unzip();
-    // Counted from the lowest priority, so that one more victim never makes the sum smaller.
+    // Priorities are offset from the lowest possible priority, so that an additional victim never
+    // decreases the sum.
     let sum: u64 = victims.iter().map(|pod| u64::from(pod.priority.abs_diff(i32::MIN))).sum();
     (candidate.budget_violations, priority, sum, victims.len(), age)
 }

@@ -1,5 +1,5 @@
-//! `DynamicResources`: the node must reach the devices of the pod's allocated ResourceClaims, and
-//! have free devices for the others.
+//! `DynamicResources`: the node must have access to the devices of the pod's allocated
+//! ResourceClaims, and have free devices for the unallocated claims.
 
 use std::collections::HashSet;
 use std::sync::Arc;
@@ -22,12 +22,14 @@ const UNAVAILABLE: &str = "resourceclaim not available on the node";
 /// The most entries that the API allows in `firstAvailable`.
 const ALTERNATIVES_MAX: i64 = 8;
 
-/// What a pod's claims get on a node.
+/// The devices that a pod's claims get on a node.
 #[derive(Debug, Default)]
 pub(crate) struct DevicePlan {
-    /// Each claim, with its allocation if that is new. A claim without a uid is to be created.
+    /// The pod's claims, each with its allocation if the allocation is new. A claim without a UID
+    /// has yet to be created.
     pub(crate) claims: Vec<(Arc<ResourceClaim>, Option<AllocationResult>)>,
-    /// Which container uses which request of the claim that is to be created.
+    /// The mapping from containers to the requests of the extended resource claim that will be
+    /// created.
     pub(crate) mappings: Vec<ContainerExtendedResourceRequest>,
 }
 
@@ -36,11 +38,11 @@ pub(crate) struct DevicePlan {
 pub(crate) struct DeviceNeeds<'a> {
     allocated: Vec<Arc<ResourceClaim>>,
     unallocated: Vec<ClaimRequests>,
-    /// Names of resources, with their classes.
+    /// The names of the pod's extended resources, each with its DeviceClass.
     extended: Vec<(&'a str, &'a str)>,
 }
 
-/// The pod's claims; `None` while one of them is missing, which keeps the pod in the queue.
+/// Returns the pod's claims, or `None` while a claim is missing, which keeps the pod in the queue.
 pub(crate) fn claims_of(cycle: &Cycle<'_>) -> Option<Vec<Arc<ResourceClaim>>> {
     let (pod, mut found) = (&*cycle.pod.object, Vec::<Arc<ResourceClaim>>::new());
     let mut names = HashSet::new();
@@ -70,7 +72,7 @@ pub(super) fn filter<'a>(cycle: &'a Cycle<'a>) -> PreFilter<'a> {
     })
 }
 
-/// Prefers nodes on which requests get their earlier alternatives.
+/// Prefers nodes on which device requests get the alternatives listed earlier in `firstAvailable`.
 pub(super) fn score(cycle: &Cycle<'_>, nodes: &[&NodeInfo]) -> Option<Vec<i64>> {
     let needs = DeviceNeeds::of(cycle).ok()?;
     needs.unallocated.iter().flat_map(|claim| &claim.requests).find(|it| it.len() > 1)?;
@@ -89,7 +91,8 @@ pub(super) fn score(cycle: &Cycle<'_>, nodes: &[&NodeInfo]) -> Option<Vec<i64>> 
     scale(points.collect())
 }
 
-/// A claim that no other pod uses and whose allocation is in the way, with words for the condition.
+/// Returns a claim that no other pod uses and whose allocation blocks scheduling, with the message
+/// for the pod's condition.
 pub(crate) fn claim_to_free(
     cycle: &Cycle<'_>,
     search: &NodeSearch<'_>,
@@ -105,7 +108,7 @@ pub(crate) fn claim_to_free(
     Some((claim, "deallocation of ResourceClaim completed"))
 }
 
-/// The claim for extended resources of an earlier attempt that failed.
+/// Returns the extended resource claim left over from an earlier failed attempt.
 fn leftover_claim(cycle: &Cycle<'_>) -> Option<Arc<ResourceClaim>> {
     let owned = cycle.objects.resource_claims.controlled_by(&cycle.pod.uid);
     owned.into_iter().find(|claim| claim.annotations().contains_key(extended::ANNOTATION))
@@ -143,7 +146,8 @@ impl<'a> DeviceNeeds<'a> {
     ) -> Result<DevicePlan, Rejection> {
         let (mut plan, mut generated) = (DevicePlan::default(), None);
         let mut resources = self.extended.clone();
-        // A node that has the resource itself provides it by a device plugin.
+        // A node that advertises the resource provides it through a device plugin, so no claim is
+        // needed.
         resources.retain(|(name, _)| node.allocatable.get(name) == 0);
         if !resources.is_empty() {
             let (claim, mappings) = extended::claim_for(&cycle.pod.object, &resources);

@@ -2,9 +2,9 @@
 
 use super::{Cycle, NodeInfo, SCORE_MAX};
 
-/// Fewer bytes than this earn no points.
+/// The total image size below which a node scores zero.
 const BYTES_MIN: i64 = 23 << 20;
-/// So many bytes for each image earn all points.
+/// The size per image at which a node gets the maximum score.
 const IMAGE_BYTES_MAX: i64 = 1000 << 20;
 
 pub(super) fn score(cycle: &Cycle<'_>, nodes: &[&NodeInfo]) -> Option<Vec<i64>> {
@@ -18,7 +18,8 @@ pub(super) fn score(cycle: &Cycle<'_>, nodes: &[&NodeInfo]) -> Option<Vec<i64>> 
     }
     let bytes_max = IMAGE_BYTES_MAX * names.len() as i64;
     let scores = nodes.iter().map(|node| {
-        // An image that few nodes have counts less, or all of its pods would crowd onto them.
+        // An image that few nodes have counts less. Otherwise all pods that use the image would
+        // crowd onto those nodes.
         let weighted = images.iter().filter_map(|sizes| {
             let share = sizes.len() as f64 / cycle.snapshot.node_count() as f64;
             Some(*sizes.get(&node.slot)? as f64 * share)

@@ -1,4 +1,5 @@
-//! `InterPodAffinity`: a pod goes near other pods or away from them, by its rules and by theirs.
+//! `InterPodAffinity`: places a pod near other pods or away from them, according to its own
+//! affinity rules and the rules of existing pods.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 
@@ -9,7 +10,7 @@ use k8s_openapi::api::core::v1::PodAffinityTerm;
 use super::{Cycle, PreFilter, SCORE_MAX, occupied_if, per_node, unsuitable_if};
 use crate::snapshot::{AffinityEffect, NodeCounts, NodeInfo, NodeView, PodInfo};
 
-/// Numbers by topology key and value.
+/// Weighted pod counts by topology key and value.
 #[derive(Default)]
 struct DomainTotals<'a>(BTreeMap<&'a str, HashMap<&'a str, i64>>);
 
@@ -27,7 +28,7 @@ impl<'a> DomainTotals<'a> {
         node.label(key).and_then(|value| self.0.get(key)?.get(value).copied()).unwrap_or_default()
     }
 
-    /// The sum over all domains that the node is in.
+    /// Returns the sum over all topology domains that the node belongs to.
     fn around(&self, node: &NodeInfo) -> i64 {
         self.0.keys().map(|key| self.get(key, node)).sum()
     }
@@ -66,7 +67,8 @@ pub(super) fn filter<'a>(cycle: &'a Cycle<'a>) -> PreFilter<'a> {
     })
 }
 
-/// Tests the required affinity. Compat: a partner is a pod that all the terms select.
+/// Returns a check of the pod's required affinity. Compat: an existing pod satisfies the affinity
+/// only if all the terms select it.
 fn affinity_check<'a>(cycle: &'a Cycle<'a>) -> impl Fn(&NodeView<'_>) -> bool + 'a {
     let required: Vec<_> = terms(cycle.pod, AffinityEffect::Require).collect();
     let keys: BTreeSet<_> = required.iter().map(|term| term.topology_key.as_str()).collect();
@@ -124,7 +126,7 @@ fn terms(pod: &PodInfo, effect: AffinityEffect) -> impl Iterator<Item = &PodAffi
     pod.rules.iter().filter(move |rule| rule.effect == effect).map(|rule| &rule.term)
 }
 
-/// Where the pods are that all of these terms select.
+/// Returns the per-node counts of the pods that match all of these terms.
 fn placed_pods<'a>(cycle: &Cycle<'a>, terms: &[&PodAffinityTerm]) -> Vec<&'a NodeCounts> {
     let (index, mut found) = (&cycle.snapshot.index, Vec::new());
     let Some(first) = terms.first() else { return found };

@@ -1,7 +1,8 @@
-//! The plugins, a file and a row each, with kube-scheduler's names, order, weights and messages.
+//! The scheduler plugins, with kube-scheduler's names, order, weights and messages. Each plugin has
+//! a file and an entry in the plugin table.
 //!
-//! A filter is prepared once per pod and then called per node. A score rates all nodes that passed,
-//! from 0 to [`SCORE_MAX`]. Both return `None` if the pod gives them nothing to do.
+//! A filter is prepared once per pod and then called per node. A score function rates all feasible
+//! nodes from 0 to [`SCORE_MAX`]. Both return `None` if they do not apply to the pod.
 
 pub(crate) mod default_preemption;
 pub(crate) mod dynamic_resources;
@@ -28,7 +29,7 @@ use crate::snapshot::{NodeInfo, NodeView};
 const SCORE_MAX: i64 = 100;
 
 pub(crate) type NodeFilter<'a> = Box<dyn Fn(&NodeView<'_>) -> Result<(), Rejection> + 'a>;
-/// An error rejects all nodes at once.
+/// The result of preparing a filter for a pod. An error rejects all nodes at once.
 type PreFilter<'a> = Result<Option<NodeFilter<'a>>, Rejection>;
 type FilterFunction = for<'a> fn(&'a Cycle<'a>) -> PreFilter<'a>;
 type ScoreFunction = fn(&Cycle<'_>, &[&NodeInfo]) -> Option<Vec<i64>>;
@@ -37,7 +38,8 @@ type ScoreFunction = fn(&Cycle<'_>, &[&NodeInfo]) -> Option<Vec<i64>>;
 pub(crate) struct SchedulerPlugin {
     pub(crate) name: &'static str,
     pub(crate) filter: Option<FilterFunction>,
-    /// What may end a rejection by its filter, besides a change of a node or of the pod.
+    /// The events that may resolve a rejection by the plugin's filter, besides a change of a node
+    /// or of the pod.
     pub(crate) triggers: &'static [Trigger],
     pub(crate) score: Option<ScoreFunction>,
     pub(crate) weight: i64,

@@ -30,7 +30,8 @@ pub(super) fn admits(node: &NodeInfo, pod: &PodInfo) -> bool {
         && required(affinity_of(pod)).is_none_or(|selector| selects_node(selector, &node.object))
 }
 
-/// The only nodes worth checking, if every term names its nodes, as a DaemonSet's pods do.
+/// Returns the only nodes worth checking if every affinity term names its nodes, as in the pods of
+/// a DaemonSet.
 pub(crate) fn named_nodes(pod: &PodInfo) -> Option<BTreeSet<&String>> {
     let mut names = BTreeSet::new();
     for term in &required(affinity_of(pod))?.node_selector_terms {

@@ -32,14 +32,14 @@ pub(super) fn filter<'a>(cycle: &'a Cycle<'a>) -> PreFilter<'a> {
     })
 }
 
-/// The ports of init containers count only if these keep running.
+/// Returns the pod's host ports. The ports of an init container count only if it is a sidecar.
 fn host_ports(pod: &PodInfo) -> impl Iterator<Item = &ContainerPort> {
     let sidecars = pod.spec().init_containers.iter().flatten().filter(|it| is_sidecar(it));
     let ports = sidecars.chain(&pod.spec().containers).flat_map(|it| it.ports.iter().flatten());
     ports.filter(|port| port.host_port > Some(0))
 }
 
-/// Returns `None` for a port that listens on all addresses.
+/// Returns the host IP of a port, or `None` if the port listens on all addresses.
 fn address(port: &ContainerPort) -> Option<&str> {
     port.host_ip.as_deref().filter(|ip| !matches!(*ip, "" | "0.0.0.0"))
 }

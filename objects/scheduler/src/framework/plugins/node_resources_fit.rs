@@ -1,4 +1,5 @@
-//! `NodeResourcesFit`: the requests must fit; the profile says whether empty or full nodes win.
+//! `NodeResourcesFit`: the pod's resource requests must fit on the node. The profile determines
+//! whether empty or full nodes are preferred.
 
 use values::usage::is_extended;
 
@@ -55,7 +56,8 @@ pub(super) fn score(cycle: &Cycle<'_>, nodes: &[&NodeInfo]) -> Option<Vec<i64>> 
                     score_on_curve(&strategy.requested_to_capacity_ratio.shape, percent(used))
                 }
             };
-            // Compat: the mean of a curve leaves zeros out, and is rounded to the nearest.
+            // Compat: with `RequestedToCapacityRatio`, the mean excludes zero scores and is rounded
+            // to the nearest integer.
             if !is_curve || score > 0 {
                 sum += score * weight;
                 weights += weight;
@@ -66,7 +68,8 @@ pub(super) fn score(cycle: &Cycle<'_>, nodes: &[&NodeInfo]) -> Option<Vec<i64>> 
     Some(scores.collect())
 }
 
-/// Names and weights. An extended resource counts only for pods that request it.
+/// Returns the names and weights of the resources to score. An extended resource counts only for
+/// pods that request it.
 pub(super) fn scored_resources<'a>(
     cycle: &Cycle<'_>,
     configured: &'a [ResourceWeight],

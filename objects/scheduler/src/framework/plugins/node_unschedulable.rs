@@ -1,4 +1,4 @@
-//! `NodeUnschedulable`: a cordoned node takes only pods that tolerate it.
+//! `NodeUnschedulable`: a cordoned node accepts only pods that tolerate the unschedulable taint.
 
 use k8s_openapi::api::core::v1::Taint;
 

@@ -1,4 +1,4 @@
-//! `NodeVolumeLimits`: a CSI driver attaches only as many volumes as the node's CSINode says.
+//! `NodeVolumeLimits`: a CSI driver attaches only as many volumes as the node's CSINode allows.
 
 use std::collections::BTreeSet;
 
@@ -8,7 +8,7 @@ use super::volume_binding::{class_name, volume_key};
 use super::{Cycle, PreFilter, Rejection, occupied_if, per_node};
 use crate::snapshot::PodInfo;
 
-/// A driver, and what identifies a volume among those of the driver.
+/// A CSI driver's name and the ID of a volume within that driver.
 type DriverVolume = (String, String);
 
 pub(super) fn filter<'a>(cycle: &'a Cycle<'a>) -> PreFilter<'a> {
@@ -44,7 +44,8 @@ fn must_be_installed(cycle: &Cycle<'_>, driver: &str) -> bool {
     driver.is_some_and(|driver| driver.spec.prevent_pod_scheduling_if_missing == Some(true))
 }
 
-/// A claim without a volume counts as one volume of its class's provisioner.
+/// Returns the CSI volumes of a pod. An unbound claim counts as one volume of its class's
+/// provisioner.
 fn volumes_of<'a>(cycle: &'a Cycle<'a>, pod: &'a PodInfo) -> impl Iterator<Item = DriverVolume> {
     pod.volumes().iter().filter_map(|volume| {
         let key = pod.claim_of(volume)?;
@@ -63,7 +64,8 @@ fn csi_volume(cycle: &Cycle<'_>, key: &ObjectKey) -> Option<DriverVolume> {
     Some((source.driver.clone(), source.volume_handle.clone()))
 }
 
-/// A volume stays attached for a while after its pod has left.
+/// Returns the volumes attached to a node. A volume stays attached for a while after its pod is
+/// gone.
 fn attached_to(cycle: &Cycle<'_>, node: &str) -> Vec<DriverVolume> {
     let attachments = cycle.objects.attachments.indexed(node);
     let names = attachments.iter().filter_map(|it| it.spec.source.persistent_volume_name.as_ref());

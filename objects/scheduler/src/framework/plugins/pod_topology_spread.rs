@@ -1,6 +1,7 @@
-//! `PodTopologySpread`: keeps the numbers of related pods in zones, hosts or other domains close.
+//! `PodTopologySpread`: spreads related pods evenly across zones, hosts or other topology domains.
 //!
-//! A pod without constraints gets those of its profile, for the pods of its Services and owner.
+//! A pod without constraints gets its profile's default constraints, applied to the pods that share
+//! its Services and owner.
 
 use std::collections::HashMap;
 
@@ -22,7 +23,7 @@ const NO_LABEL: &str =
 
 struct SpreadRule<'a> {
     spec: &'a TopologySpreadConstraint,
-    /// `None` selects no pod.
+    /// The selector of the pods to count. `None` selects no pod.
     selector: Option<LabelSelector>,
 }
 
@@ -35,7 +36,7 @@ impl SpreadRule<'_> {
         self.selector.as_ref().is_some_and(|selector| selects(selector, Some(pod.labels())))
     }
 
-    /// Whether the pods of this node count.
+    /// Returns whether the pods on this node count, according to the node inclusion policies.
     fn includes(&self, node: &NodeInfo, pod: &PodInfo) -> bool {
         let by_affinity = self.spec.node_affinity_policy.as_deref() != Some("Ignore");
         let by_taints = self.spec.node_taints_policy.as_deref() == Some("Honor");
@@ -54,7 +55,8 @@ impl SpreadRule<'_> {
         totals
     }
 
-    /// Counts on the nodes that also have the labels of all rules in `along_with`.
+    /// Counts the matching pods per domain, on the nodes that also have the topology labels of all
+    /// rules in `along_with`.
     fn pods_by_domain<'c>(&self, cycle: &Cycle<'c>, along_with: &[Self]) -> HashMap<&'c str, i64> {
         let (by_slot, mut totals) = (self.pods_by_slot(cycle), HashMap::new());
         for node in cycle.snapshot.slots() {
@@ -96,7 +98,8 @@ pub(super) fn filter<'a>(cycle: &'a Cycle<'a>) -> PreFilter<'a> {
     })
 }
 
-/// Two are enough to know the minimum after a view has changed one domain.
+/// Returns the two domains with the fewest pods. Two are enough to find the minimum after a
+/// `NodeView` changes the count of one domain.
 fn two_emptiest<'a>(counts: &HashMap<&'a str, i64>) -> Vec<(i64, &'a str)> {
     let all = || counts.iter().map(|(domain, count)| (*count, *domain));
     let first = all().min();
@@ -132,7 +135,8 @@ pub(super) fn score(cycle: &Cycle<'_>, nodes: &[&NodeInfo]) -> Option<Vec<i64>> 
     Some(scores)
 }
 
-/// For each node the pods in its domain, if it has one; and in how many domains the nodes are.
+/// Returns, for each node that has a domain, the number of matching pods in that domain. Also
+/// returns the number of domains that the nodes span.
 fn crowding<'a>(
     cycle: &Cycle<'_>,
     rule: &SpreadRule<'a>,
@@ -180,13 +184,13 @@ fn rules<'a>(cycle: &Cycle<'a>, action: &str) -> Vec<SpreadRule<'a>> {
                 selector.match_labels.get_or_insert_default().insert(key.clone(), value.clone());
             }
         }
-        // Compat: here an empty selector counts no pod.
+        // Compat: in a spread constraint, an empty selector matches no pod.
         SpreadRule { spec, selector: selector.filter(|selector| !is_empty(selector)) }
     });
     rules.collect()
 }
 
-/// Selects the pods that have the same owner and all Services of the pod.
+/// Returns a selector for the pods that share the pod's owner and all of its Services.
 fn related_pods(cycle: &Cycle<'_>) -> LabelSelector {
     let mut selector = owner_selector(cycle).unwrap_or_default();
     for service in cycle.objects.services.may_select(&cycle.pod.object.metadata) {

@@ -23,17 +23,17 @@ const NO_VOLUME: &str = "node(s) didn't find available persistent volumes to bin
 const UNREACHABLE: &str = "node(s) didn't match PersistentVolume's node affinity";
 const MISSING: &str = "node(s) unavailable due to one or more pvc(s) bound to non-existent pv(s)";
 
-/// What an unbound claim gets on a node.
+/// The volume chosen for an unbound claim on a node.
 #[derive(Debug)]
 pub(crate) struct VolumeChoice {
     pub(crate) claim: Arc<PersistentVolumeClaim>,
-    /// `None` if a provisioner is to create it.
+    /// The existing volume to bind, or `None` if a provisioner has to create the volume.
     pub(crate) volume: Option<Arc<PersistentVolume>>,
     /// The size of the volume or the provisioner's free space, if known.
     capacity_bytes: Option<i128>,
 }
 
-/// Choices that are being written, which the watches may not show yet.
+/// The volume choices that are being written, which the watches may not show yet.
 #[derive(Debug, Default)]
 pub(crate) struct VolumeReservations {
     claim_by_volume: HashMap<String, ObjectKey>,
@@ -59,12 +59,12 @@ impl VolumeReservations {
     }
 }
 
-/// The claims of a pod.
+/// The PersistentVolumeClaims of a pod, split into bound and unbound claims.
 #[derive(Default)]
 pub(crate) struct VolumeNeeds {
-    /// The volumes of the bound claims; `None` for a missing one.
+    /// The volumes of the bound claims. `None` stands for a volume that does not exist.
     bound: Vec<Option<Arc<PersistentVolume>>>,
-    /// The smallest first.
+    /// The unbound claims, smallest first.
     unbound: Vec<UnboundClaim>,
 }
 
@@ -72,11 +72,12 @@ struct UnboundClaim {
     claim: Arc<PersistentVolumeClaim>,
     class: Arc<StorageClass>,
     size_bytes: i128,
-    /// Where provisioning has begun.
+    /// The node for which provisioning has already begun.
     selected_node: Option<String>,
-    /// The volumes that suit it, the smallest first.
+    /// The volumes that match the claim, smallest first.
     volumes: Vec<Arc<PersistentVolume>>,
-    /// `None` if the driver does not publish its free space.
+    /// The storage capacities that are large enough for the claim, or `None` if the driver does not
+    /// publish its capacity.
     capacities: Option<Vec<Arc<CSIStorageCapacity>>>,
 }
 
@@ -88,7 +89,8 @@ pub(super) fn filter<'a>(cycle: &'a Cycle<'a>) -> PreFilter<'a> {
     per_node(move |view| needs.choose(view.node).map(drop))
 }
 
-/// Rates how much of its volumes the pod would use or, without any, how much of the free space.
+/// Scores nodes by the share of the chosen volumes that the pod would use. If all volumes have yet
+/// to be provisioned, uses the share of the free capacity.
 pub(super) fn score(cycle: &Cycle<'_>, nodes: &[&NodeInfo]) -> Option<Vec<i64>> {
     let needs = VolumeNeeds::of(cycle).ok().filter(|needs| !needs.unbound.is_empty())?;
     let curve = cycle.profile.args.volume_binding.curve();
@@ -225,7 +227,8 @@ fn usable_claim(
     Err(Rejection::unsuitable(reason))
 }
 
-/// The volume that is set aside for the claim, or else the free ones that suit it.
+/// Returns the volume that is reserved for the claim, or else the free volumes that match the
+/// claim.
 fn volumes_for(cycle: &Cycle<'_>, claim: &PersistentVolumeClaim) -> Vec<Arc<PersistentVolume>> {
     let (key, size_bytes, mut free) = (ObjectKey::of(claim), claim_bytes(claim), Vec::new());
     let volumes = &cycle.objects.volumes;

@@ -37,7 +37,8 @@ pub(super) fn filter<'a>(cycle: &'a Cycle<'a>) -> PreFilter<'a> {
     })
 }
 
-/// The names that a volume's disk goes by, and whether the volume lets others read it too.
+/// Returns the identifiers of a volume's disk, each with whether other pods may mount the disk
+/// read-only too.
 fn disks_of(volume: &Volume) -> Vec<(String, bool)> {
     if let Some(disk) = &volume.gce_persistent_disk {
         vec![(format!("gce {}", disk.pd_name), disk.read_only == Some(true))]

@@ -1,4 +1,4 @@
-//! `VolumeZone`: a volume with labels of a zone or region is usable only there.
+//! `VolumeZone`: a volume with zone or region labels is usable only in that zone or region.
 
 use kube::ResourceExt;
 
@@ -7,7 +7,7 @@ use super::{Cycle, PreFilter, Rejection, per_node, unsuitable_if};
 
 const ZONE: &str = "topology.kubernetes.io/zone";
 const REGION: &str = "topology.kubernetes.io/region";
-/// Each label, and the one that a node may have in its place.
+/// The topology labels of a volume, each with the equivalent label that a node may have instead.
 const LABELS: [(&str, &str); 4] = [
     ("failure-domain.beta.kubernetes.io/zone", ZONE),
     ("failure-domain.beta.kubernetes.io/region", REGION),

@@ -1,4 +1,4 @@
-//! Whether the defaults of a schema are valid by it.
+//! Checks that the default values in a schema are valid against that schema.
 
 use super::{below, members, properties};
 use crate::Value;
@@ -11,7 +11,8 @@ pub(super) fn check(at: &SchemaPath<'_>, schema: &Value, read: &StructuralSchema
     faults.into_vec()
 }
 
-/// Compat: members that are not named have no defaults that count, so that none is looked at.
+/// Checks the defaults of a schema node and its children. Compat: defaults under
+/// `additionalProperties` are not checked.
 fn node(at: &SchemaPath<'_>, schema: &Value, read: &StructuralSchema, faults: &mut Faults) {
     if faults.is_full() {
         return;

@@ -12,7 +12,7 @@ use crate::structural::{Fault, SchemaPath};
 const TYPES: [&str; 6] = ["array", "boolean", "integer", "number", "object", "string"];
 const OF_EVERY_OBJECT: [&str; 3] = ["metadata", "kind", "apiVersion"];
 
-/// What is wrong, from the root downwards.
+/// Returns the keyword errors of a schema, from the root downwards.
 pub(super) fn check(at: &SchemaPath<'_>, schema: &Value) -> Vec<Fault> {
     let mut faults = Faults::default();
     let root = SchemaContext { is_root: true, ..SchemaContext::default() };
@@ -20,12 +20,12 @@ pub(super) fn check(at: &SchemaPath<'_>, schema: &Value) -> Vec<Fault> {
     faults.into_vec()
 }
 
-/// What holds of everything below a schema.
+/// The context that a schema node passes down to its children during validation.
 #[derive(Clone, Default)]
 struct SchemaContext {
     is_root: bool,
     is_in_metadata: bool,
-    /// Why no defaults may stand here.
+    /// The reason why defaults are forbidden in this part of the schema, if they are.
     no_defaults: Option<String>,
 }
 
@@ -55,7 +55,7 @@ fn node(
     rules::check(at, map, faults);
 }
 
-/// Everything that stands below, in the order in which it is looked at.
+/// Checks all child schemas of a node. The order of the checks determines the order of the errors.
 fn below_node(
     at: &SchemaPath<'_>,
     map: &Map<String, Value>,
@@ -105,7 +105,7 @@ fn below_node(
     }
 }
 
-/// What OpenAPI knows and Kubernetes does not take.
+/// The OpenAPI keywords that Kubernetes does not support, with their error messages.
 const UNSUPPORTED: [(&str, &str); 6] = [
     ("id", "id is not supported"),
     ("additionalItems", "additionalItems is not supported"),
@@ -148,7 +148,7 @@ fn words_of_standard(
     }
 }
 
-/// `x-kubernetes-map-type` and `x-kubernetes-list-type`.
+/// Validates `x-kubernetes-map-type` and `x-kubernetes-list-type`.
 fn collection_types(at: &SchemaPath<'_>, map: &Map<String, Value>, faults: &mut Faults) {
     let kind = text(map, "type");
     for (name, wanted, known) in [
@@ -172,7 +172,7 @@ fn collection_types(at: &SchemaPath<'_>, map: &Map<String, Value>, faults: &mut 
     }
 }
 
-/// The elements of a set are compared whole.
+/// Checks that the elements of a set are atomic, because they are compared as whole values.
 fn element_of_set(at: &SchemaPath<'_>, map: &Map<String, Value>) -> Option<Fault> {
     let items = members(below(map, "items")?);
     let (name, is_atomic) = match text(items, "type") {
@@ -190,7 +190,7 @@ fn list_type(map: &Map<String, Value>) -> &str {
     text(map, "x-kubernetes-list-type")
 }
 
-/// `x-kubernetes-list-map-keys`
+/// Validates `x-kubernetes-list-map-keys`.
 fn list_keys(at: &SchemaPath<'_>, map: &Map<String, Value>, faults: &mut Faults) {
     let keys = list(map, "x-kubernetes-list-map-keys");
     let (said, place) = (list_type(map), at.field("x-kubernetes-list-type"));
@@ -222,7 +222,8 @@ fn list_keys(at: &SchemaPath<'_>, map: &Map<String, Value>, faults: &mut Faults)
         return;
     }
     let of_items = all.field("properties");
-    // These errors show all keys. One for each key, as in kube-apiserver, takes quadratic memory.
+    // These errors list all keys, so each is reported once. Reporting one per key, as
+    // kube-apiserver does, takes quadratic memory.
     let (mut seen, mut reported) = (HashSet::new(), HashSet::new());
     let mut once =
         |message| reported.insert(message).then(|| Fault::invalid(&place, keys, message));

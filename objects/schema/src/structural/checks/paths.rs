@@ -1,4 +1,4 @@
-//! Paths to the members of an object: `.spec.parts['a.b']`.
+//! Resolves field paths such as `.spec.parts['a.b']` in a schema.
 
 use crate::structural::StructuralSchema;
 
@@ -23,9 +23,9 @@ pub enum FieldPathError {
 }
 
 impl StructuralSchema {
-    /// The schema of the member that a path names, with the path's first part.
+    /// Returns the first segment of a path and the schema of the field that the path refers to.
     ///
-    /// *Errors*: in Kubernetes' words, why it names none.
+    /// *Errors*: Kubernetes' message for a path that is malformed or refers to no field.
     pub fn at_path<'a>(
         &self,
         path: &'a str,

@@ -1,4 +1,4 @@
-//! Whether a schema is structural: every value has one type, said in one place.
+//! Checks that a schema is structural: every value has exactly one type, declared in one place.
 
 use serde_json::{Map, json};
 use values::regex::Regex;
@@ -8,7 +8,7 @@ use crate::Value;
 use crate::structural::faults::Faults;
 use crate::structural::{Fault, SchemaPath};
 
-/// Where a schema stands.
+/// The position of a schema node: the root, a list item or an object field.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum SchemaLevel {
     Root,
@@ -16,7 +16,7 @@ enum SchemaLevel {
     Field,
 }
 
-/// What is wrong, in the order of the paths.
+/// Returns the violations of the structural schema rules, sorted by path.
 pub(super) fn check(at: &SchemaPath<'_>, schema: &Value) -> Vec<Fault> {
     let mut faults = Faults::default();
     node(at, members(schema), SchemaLevel::Root, &mut faults);
@@ -110,7 +110,8 @@ fn type_of_node(
     }
 }
 
-/// What every object has may not be described otherwise.
+/// Checks that the schema does not redefine `kind`, `apiVersion` or `metadata`, which every object
+/// has.
 fn metadata(
     at: &SchemaPath<'_>,
     map: &Map<String, Value>,
@@ -147,7 +148,8 @@ fn metadata(
     }
 }
 
-/// `anyOf: [{type: integer}, {type: string}]`, which `x-kubernetes-int-or-string` may have.
+/// Returns whether the schema has `anyOf: [{type: integer}, {type: string}]`, which is allowed with
+/// `x-kubernetes-int-or-string`.
 fn is_int_or_string(map: &Map<String, Value>) -> bool {
     map.get("anyOf").is_some_and(|any| *any == json!([{"type": "integer"}, {"type": "string"}]))
 }
@@ -231,7 +233,8 @@ fn nested(
     }
 }
 
-/// What a value must satisfy is said of a value that has a type.
+/// Checks that every field constrained under `not`, `allOf`, `anyOf` or `oneOf` is also declared
+/// outside of them.
 fn complete(
     at: &SchemaPath<'_>,
     from: &SchemaPath<'_>,

@@ -1,7 +1,8 @@
-//! gRPC's frames: messages out of a service's answer, and JSON requests into its body.
+//! gRPC framing: extracts messages from a service's response, and encodes JSON requests into a
+//! request body.
 //!
-//! Invariants: at most one message of an answer is held at a time; a request is read from the
-//! client only when the service asks for one. Must not know: paths, HTTP codes.
+//! Invariants: at most one message of a response is buffered at a time; a request is read from the
+//! client only when the service polls for it. Must not know: paths, HTTP codes.
 
 use std::pin::Pin;
 use std::sync::Arc;
@@ -17,10 +18,10 @@ use super::scan::Scanner;
 use super::schema::{MessageIndex, Schema};
 use crate::api::grpc::response::MeteredBody;
 
-/// A frame's head: a flag for compression, and the length.
+/// The size of a gRPC frame header: a compression flag and the message length.
 const HEAD_BYTES: usize = 5;
 
-/// Puts a message into its frame.
+/// Wraps a message in a gRPC frame.
 pub(super) fn framed(message: &[u8]) -> Bytes {
     let mut frame = BytesMut::with_capacity(HEAD_BYTES + message.len());
     frame.put_u8(0);
@@ -30,25 +31,25 @@ pub(super) fn framed(message: &[u8]) -> Bytes {
     frame.freeze()
 }
 
-/// The messages of an answer.
+/// A reader for the messages of a gRPC response.
 pub(super) struct Messages {
     body: Pin<Box<MeteredBody>>,
     buffer: BytesMut,
-    /// What the answer's head said, when there is no body to come.
+    /// The status from the response headers, which is present if no body follows.
     refused: Option<Status>,
 }
 
 impl Messages {
-    /// The messages of one answer.
+    /// Creates a reader for the messages of a response.
     pub(super) fn of(answer: http::Response<MeteredBody>) -> Self {
         let (head, body) = answer.into_parts();
         let refused = Status::from_header_map(&head.headers);
         Messages { body: Box::pin(body), buffer: BytesMut::new(), refused }
     }
 
-    /// The next message; `None` after a good end.
+    /// Returns the next message, or `None` if the response ended successfully.
     ///
-    /// *Errors*: the status with which the answer ended.
+    /// *Errors*: the error status with which the response ended.
     pub(super) async fn next(&mut self) -> Result<Option<Bytes>, Status> {
         if let Some(refused) = self.refused.take() {
             return ended(refused);
@@ -88,7 +89,8 @@ fn ended(status: Status) -> Result<Option<Bytes>, Status> {
     if status.code() == Code::Ok { Ok(None) } else { Err(status) }
 }
 
-/// A client's JSON values, one request each, as the body of a call.
+/// The body of a streaming gRPC call, built from a client's JSON values. Each value becomes one
+/// request.
 ///
 /// Compat: invalid JSON or an invalid request silently closes the client's half of the stream.
 pub(super) struct Requests {
@@ -96,7 +98,7 @@ pub(super) struct Requests {
     pub(super) scanner: Scanner,
     pub(super) schema: Arc<Schema>,
     pub(super) message: MessageIndex,
-    /// Bytes that were received and not looked at.
+    /// Bytes that were received but not yet scanned.
     pub(super) rest: Bytes,
     pub(super) ended: bool,
 }

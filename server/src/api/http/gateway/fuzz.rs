@@ -10,10 +10,10 @@ use super::read;
 use super::scan::Scanner;
 use super::schema::{MessageIndex, Schema};
 
-/// *Units*: bytes of one JSON value.
+/// The maximum size of one JSON value. *Units*: bytes.
 const VALUE_BYTES_MAX: usize = 1024 * 1024;
 
-/// Reads a body as the path of this number does, value by value.
+/// Parses each JSON value in `body` as a request for the gateway path with index `path`.
 pub fn fuzz_gateway(path: usize, body: &[u8]) {
     static INPUTS: OnceLock<(Schema, Vec<MessageIndex>)> = OnceLock::new();
     let (schema, inputs) = INPUTS.get_or_init(inputs);

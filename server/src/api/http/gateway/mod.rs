@@ -1,9 +1,9 @@
 //! etcd's JSON gateway: the RPCs under `/v3/`, for clients that speak only HTTP/1.1 and JSON.
 //!
-//! Invariants: every call goes through the very services of the gRPC door, so that limits, metrics,
-//! authentication and errors are theirs; who is behind a TLS certificate is never taken over, only
-//! the `Authorization` header counts; what is held of a request is bounded.
-//! Must not know: what any RPC does.
+//! Invariants: every call goes through the regular gRPC services, so their limits, metrics,
+//! authentication and errors apply; the identity in a TLS client certificate is never used, only
+//! the `Authorization` header; the memory buffered for a request is bounded. Must not know: what
+//! any RPC does.
 
 mod frames;
 mod fuzz;
@@ -42,7 +42,7 @@ pub use paths::{GATEWAY_PATHS, GatewayPath};
 use scan::{ScanError, Scanner};
 use schema::{MessageIndex, Schema};
 
-/// The gateway of a member. A clone is one pointer.
+/// The JSON gateway of a member. Cloning copies only a pointer.
 #[derive(Clone)]
 pub(crate) struct Gateway(Arc<GatewayState>);
 
@@ -53,7 +53,7 @@ struct GatewayState {
     value_bytes_max: usize,
 }
 
-/// One path.
+/// The gRPC method that a gateway path maps to.
 struct Route {
     uri: Uri,
     input: MessageIndex,
@@ -63,7 +63,8 @@ struct Route {
 }
 
 impl Gateway {
-    /// A gateway to these services; `request_bytes_max` is their limit for one message.
+    /// Creates a gateway to the gRPC services. `request_bytes_max` is their size limit for one
+    /// message.
     pub(crate) fn new(grpc: GrpcRouter, request_bytes_max: usize) -> Self {
         let pool = DescriptorPool::decode(services::DESCRIPTORS)
             .expect("the descriptors were made by the same build");
@@ -81,9 +82,9 @@ impl Gateway {
         }))
     }
 
-    /// Answers one request.
+    /// Handles one request.
     ///
-    /// *Cancellation*: dropping the answer, or its body, ends the call behind it.
+    /// *Cancellation*: dropping the future or the response body cancels the underlying gRPC call.
     pub(crate) async fn answer(&self, request: Request<Body>) -> Response {
         if self.0.grpc.shows_user(&request) {
             return plain_error(StatusCode::BAD_REQUEST, NO_USER_BY_CERTIFICATE);
@@ -96,7 +97,7 @@ impl Gateway {
     }
 
     async fn answer_parts(&self, parts: &Parts, body: Body, rest: Rest) -> Response {
-        // Compat: the name of the gateway before it was stable still works.
+        // Compat: the gateway's former prefix `/v3beta/` still works.
         let path = parts.uri.path();
         let path = path.strip_prefix("/v3beta/").map(|rest| format!("/v3/{rest}"));
         let path = path.as_deref().unwrap_or(parts.uri.path());
@@ -126,12 +127,12 @@ impl Gateway {
 const NO_USER_BY_CERTIFICATE: &str = "CommonName of client sending a request against gateway will \
                                       be ignored and not used as expected";
 
-/// What is done with the bytes of a body after its one value.
+/// How to treat the bytes that follow the single JSON value of a request body.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Rest {
-    /// They are read and dropped, so that the connection can be used again.
+    /// The remaining bytes are read and discarded, so that the connection can be reused.
     Drained,
-    /// There may never be an end.
+    /// The remaining bytes are not read, because the body may never end.
     Left,
 }
 
@@ -150,7 +151,7 @@ impl Route {
     }
 }
 
-/// One call under way.
+/// A gateway call in progress.
 struct GatewayCall<'a> {
     gateway: &'a GatewayState,
     route: &'a Route,
@@ -176,7 +177,8 @@ impl GatewayCall<'_> {
         }
     }
 
-    /// The client's values as requests of a stream, read as the service asks for them.
+    /// Converts the client's JSON values into a request stream, which is read as the service polls
+    /// it.
     fn requests(&self, body: Body) -> Requests {
         Requests {
             body,
@@ -188,7 +190,8 @@ impl GatewayCall<'_> {
         }
     }
 
-    /// The one value of a body as a message; no value at all is an empty message.
+    /// Parses the single JSON value of a body into a protobuf message. A body without a value gives
+    /// an empty message.
     async fn one_request(&self, body: Body, rest: Rest) -> Result<Vec<u8>, Status> {
         let mut body = body.into_data_stream();
         let mut scanner = Scanner::new(self.gateway.value_bytes_max);
@@ -251,7 +254,7 @@ impl GatewayCall<'_> {
         responses::success(Body::from_stream(futures::stream::unfold(lines, ResponseLines::next)))
     }
 
-    /// How long the client wants to wait; `None` for ever.
+    /// Returns the timeout from the client's `grpc-timeout` header, or `None` if there is no limit.
     fn deadline(&self) -> Result<Option<Duration>, Status> {
         let Some(value) = self.headers.get("grpc-timeout") else { return Ok(None) };
         let text = value.to_str().unwrap_or_default();
@@ -267,7 +270,7 @@ impl GatewayCall<'_> {
             "n" => 1,
             _ => return Err(wrong()),
         };
-        // Compat: no time at all means none was given.
+        // Compat: a timeout of zero means no timeout.
         Ok(Some(Duration::from_nanos(number.saturating_mul(nanos))).filter(|d| !d.is_zero()))
     }
 }
@@ -284,10 +287,10 @@ fn result_line(schema: &Schema, output: MessageIndex, message: &[u8]) -> Result<
     Ok(text)
 }
 
-/// The lines of a streaming answer; one message is held at a time.
+/// The lines of a streaming response. Only one message is buffered at a time.
 struct ResponseLines<F> {
     first: Option<Bytes>,
-    /// `None` after the end.
+    /// The remaining messages, or `None` after the stream has ended.
     messages: Option<Messages>,
     line: F,
 }
@@ -311,7 +314,7 @@ impl<F: Fn(&[u8]) -> Result<String, Status>> ResponseLines<F> {
     }
 }
 
-/// A value that is not JSON, or too large.
+/// Returns the status for a request value that is not valid JSON or is too large.
 fn refused_value(error: &ScanError) -> Status {
     match error {
         ScanError::TooLarge => Status::resource_exhausted(error.to_string()),
@@ -319,7 +322,8 @@ fn refused_value(error: &ScanError) -> Status {
     }
 }
 
-/// Takes over the headers that are metadata: the token, and whatever is named so.
+/// Copies the HTTP headers that become gRPC metadata: `Authorization` and headers with the prefix
+/// `grpc-metadata-`.
 fn pass_on(from: &HeaderMap, to: &mut HeaderMap) {
     const PREFIX: &str = "grpc-metadata-";
     for (name, value) in from {
@@ -334,7 +338,8 @@ fn pass_on(from: &HeaderMap, to: &mut HeaderMap) {
     }
 }
 
-/// Headers that make the call itself.
+/// Returns whether a header belongs to the gRPC transport and so must not be copied from the
+/// client.
 fn is_ours(name: &HeaderName) -> bool {
     name.as_str().starts_with("grpc-")
         || [header::CONTENT_TYPE, header::TE, header::CONNECTION, header::HOST].contains(name)

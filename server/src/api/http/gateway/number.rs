@@ -1,8 +1,9 @@
-//! Whole numbers as JSON may spell them, and what ends a token.
+//! Parses integers in all their JSON notations, and finds the end of a number token.
 //!
-//! Compat: `1.0`, `10e-1` and `"1e2"` are whole numbers for protobuf's JSON mapping.
+//! Compat: protobuf's JSON mapping accepts `1.0`, `10e-1` and `"1e2"` as integers.
 
-/// The number that a JSON number token spells, if it is a whole one of at most 64 bits.
+/// Parses a JSON number token. Returns `None` unless it is an integer with at most as many digits
+/// as a 64-bit number.
 pub(super) fn integer(token: &[u8]) -> Option<i128> {
     let (negative, rest) = match token.split_first()? {
         (b'-', rest) => (true, rest),
@@ -30,7 +31,7 @@ pub(super) fn integer(token: &[u8]) -> Option<i128> {
     Some(if negative { -value } else { value })
 }
 
-/// Most digits of a 64-bit number.
+/// The maximum number of decimal digits in a 64-bit integer.
 const DIGITS_MAX: usize = 20;
 
 fn shifted(whole: &[u8], fraction: &[u8], exponent: i32) -> Option<i128> {
@@ -66,8 +67,8 @@ fn trimmed(fraction: &[u8]) -> &[u8] {
     &fraction[..end]
 }
 
-/// The number token at the start of a text that was a JSON string, if there is one: what follows
-/// it behind a delimiter does not count.
+/// Returns the number token at the start of a JSON string's content, if there is one. Text after a
+/// delimiter is ignored.
 pub(super) fn leading(text: &[u8]) -> Option<&[u8]> {
     let sign = usize::from(text.first() == Some(&b'-'));
     let (whole, _) = digits(&text[sign..]);
@@ -94,7 +95,7 @@ pub(super) fn leading(text: &[u8]) -> Option<&[u8]> {
     }
 }
 
-/// Whether a byte cannot end a number or word.
+/// Returns whether a byte can be part of a number or literal, and so does not end the token.
 pub(super) fn continues(byte: u8) -> bool {
     byte.is_ascii_alphanumeric() || matches!(byte, b'-' | b'+' | b'.' | b'_')
 }

@@ -1,14 +1,14 @@
-//! Which path of the gateway is which RPC, as etcd maps them.
+//! Maps the gateway's paths to RPCs, as etcd does.
 //!
-//! Invariant: every RPC of the descriptors has a path, but RangeStream and gRPC health, which etcd
-//! does not map either; a test holds this. Must not know: what is behind a path.
+//! Invariant: every RPC in the descriptors has a path, except RangeStream and gRPC health, which
+//! etcd does not map either; a test checks this. Must not know: how the RPCs are implemented.
 
-/// One path and its RPC.
+/// A gateway path and the RPC that it maps to.
 #[derive(Debug, Clone, Copy)]
 pub struct GatewayPath {
     /// The path of the HTTP request.
     pub path: &'static str,
-    /// The full name.
+    /// The fully qualified name of the gRPC service.
     pub service: &'static str,
     /// The name of the method within its service.
     pub method: &'static str,
@@ -27,7 +27,7 @@ const AUTH: &str = "etcdserverpb.Auth";
 const LOCK: &str = "v3lockpb.Lock";
 const ELECTION: &str = "v3electionpb.Election";
 
-/// Every path.
+/// All paths of the gateway.
 pub const GATEWAY_PATHS: &[GatewayPath] = &[
     row("/v3/kv/range", KV, "Range"),
     row("/v3/kv/put", KV, "Put"),

@@ -1,9 +1,9 @@
-//! From a JSON value to a protobuf message, by the schema.
+//! Converts a JSON value to a protobuf message, using the schema.
 //!
-//! Invariants: the value came through the scanner, so its form is sound; nothing panics where that
-//! is not so. Names may be a field's own or its camel-case one; null is absent; unknown fields and
-//! unknown enum names are ignored, as etcd has it configured.
-//! Compat: the texts are those of Go's `protojson`. Must not know: HTTP, RPCs.
+//! Invariants: the value has passed the scanner, so it is well-formed; malformed input still causes
+//! no panic. A field may be given by its proto name or its camel-case name; null means absent;
+//! unknown fields and unknown enum names are ignored, as in etcd's configuration. Compat: error
+//! messages are those of Go's `protojson`. Must not know: HTTP, RPCs.
 
 use std::borrow::Cow;
 
@@ -15,12 +15,12 @@ use prost::encoding::{WireType, encode_key, encode_varint};
 use super::number;
 use super::schema::{FieldKind, MessageField, MessageIndex, Schema};
 
-/// Deepest nesting of messages: what the decoder behind the services takes.
+/// The maximum nesting depth of messages. It matches the limit of the services' protobuf decoder.
 const DEPTH_MAX: usize = 100;
 
-/// Reads a whole value as a message; its protobuf form.
+/// Parses a complete JSON value as a message and returns its protobuf encoding.
 ///
-/// *Errors*: the text for the client.
+/// *Errors*: the error message for the client.
 pub(super) fn message(
     schema: &Schema,
     index: MessageIndex,
@@ -66,7 +66,7 @@ impl<'a> RequestReader<'a> {
         }
     }
 
-    /// One name with its value.
+    /// Parses one member of a JSON object: a name and its value.
     fn member(
         &mut self,
         index: MessageIndex,
@@ -126,7 +126,8 @@ impl<'a> RequestReader<'a> {
         }
     }
 
-    /// One value of a field; zero is written only where it differs from absent.
+    /// Parses and encodes one value of a field. A zero value is encoded only if the field
+    /// distinguishes zero from absent.
     fn single(
         &mut self,
         field: &MessageField,
@@ -173,7 +174,7 @@ impl<'a> RequestReader<'a> {
         })
     }
 
-    /// `None` for the name of an unknown enum value.
+    /// Parses a boolean, integer or enum value. Returns `None` for an unknown enum name.
     fn varint(&mut self, field: &MessageField) -> ReadResult<Option<u64>> {
         self.skip_spaces();
         let start = self.at;
@@ -206,7 +207,7 @@ impl<'a> RequestReader<'a> {
         }
     }
 
-    /// Skips an unknown field's value; its strings are checked all the same.
+    /// Skips the value of an unknown field, but still validates the strings in it.
     fn skip_value(&mut self) -> ReadResult<()> {
         let mut depth = 0_usize;
         loop {
@@ -236,19 +237,19 @@ impl<'a> RequestReader<'a> {
         }
     }
 
-    /// The next byte that is not a space; 0 at the end.
+    /// Returns the next non-whitespace byte, or 0 at the end of the input.
     fn peek(&mut self) -> u8 {
         self.skip_spaces();
         self.text.get(self.at).copied().unwrap_or(0)
     }
 
-    /// Bytes of the number or word that begins here.
+    /// Returns the length in bytes of the number or literal at the current position.
     fn word_bytes(&self) -> usize {
         let rest = &self.text[self.at..];
         rest.iter().position(|byte| !number::continues(*byte)).unwrap_or(rest.len())
     }
 
-    /// Reads the string that begins here.
+    /// Parses the string at the current position.
     fn string(&mut self) -> ReadResult<Cow<'a, str>> {
         let start = self.at;
         let rest = self.text.get(start + 1..).unwrap_or_default();
@@ -280,7 +281,7 @@ impl<'a> RequestReader<'a> {
         }
     }
 
-    /// The character of the escape that begins here.
+    /// Parses the escape sequence at the current position and returns its character.
     fn escape(&mut self, start: usize) -> ReadResult<char> {
         let rest = &self.text[self.at..];
         let simple = match rest.get(1) {
@@ -317,7 +318,7 @@ impl<'a> RequestReader<'a> {
         Ok(found)
     }
 
-    /// The four digits of the `\u` at a place.
+    /// Parses the four hex digits of the `\u` escape at offset `at`.
     fn hex(&self, at: usize) -> Option<u32> {
         let digits = std::str::from_utf8(self.text.get(at + 2..at + 6)?).ok()?;
         u32::from_str_radix(digits, 16).ok()
@@ -352,7 +353,7 @@ impl<'a> RequestReader<'a> {
         self.error_at(start, &format!("invalid value for {kind} field {name}: {token}"))
     }
 
-    /// The token that begins here, as it is written.
+    /// Returns the raw text of the token at the current position.
     fn token(&self) -> &'a [u8] {
         let rest = &self.text[self.at.min(self.text.len())..];
         let bytes = match rest.first() {
@@ -373,7 +374,7 @@ impl<'a> RequestReader<'a> {
         format!("proto: syntax error (line {line}:{column}): {text}")
     }
 
-    /// Line and column, both from 1; columns count characters.
+    /// Returns the 1-based line and column of an offset. Columns count characters, not bytes.
     fn position(&self, at: usize) -> (usize, usize) {
         let before = &self.text[..at.min(self.text.len())];
         let line = before.iter().filter(|byte| **byte == b'\n').count() + 1;
@@ -384,14 +385,15 @@ impl<'a> RequestReader<'a> {
 
 const ENDED: &str = "proto: unexpected EOF";
 
-/// Which fields and oneofs of one message were seen; etcd's messages are small.
+/// The fields and oneofs of a message that were already parsed. Vectors suffice because etcd's
+/// messages are small.
 #[derive(Default)]
 struct SeenFields {
     numbers: Vec<u32>,
     oneofs: Vec<String>,
 }
 
-/// Whether a value was not there yet; it is then.
+/// Adds `value` to `seen`, and returns whether it was not there before.
 fn is_new<T: PartialEq>(seen: &mut Vec<T>, value: T) -> bool {
     let new = !seen.contains(&value);
     if new {
@@ -400,7 +402,7 @@ fn is_new<T: PartialEq>(seen: &mut Vec<T>, value: T) -> bool {
     new
 }
 
-/// Bytes of the string at the start of a text, quotes included.
+/// Returns the length in bytes of the JSON string at the start of `text`, including the quotes.
 fn string_bytes(text: &[u8]) -> usize {
     let mut at = 1;
     while at < text.len() {
@@ -419,7 +421,8 @@ fn write_bytes(number: u32, bytes: &[u8], out: &mut Vec<u8>) {
     out.extend_from_slice(bytes);
 }
 
-/// A whole number that fits the kind, as protobuf writes it.
+/// Parses an integer token into its protobuf varint value. Returns `None` if it does not fit the
+/// field type.
 fn whole(kind: &FieldKind, token: &[u8]) -> Option<u64> {
     let value = number::integer(token)?;
     match kind {
@@ -433,7 +436,7 @@ fn whole(kind: &FieldKind, token: &[u8]) -> Option<u64> {
     }
 }
 
-/// Both alphabets, with and without padding; line breaks inside are skipped.
+/// Decodes standard or URL-safe base64, with or without padding. Line breaks are skipped.
 fn decode_base64(text: &str) -> Option<Vec<u8>> {
     let alphabet = if text.contains(['-', '_']) { &URL_SAFE } else { &STANDARD };
     let padding = match text.len() % 4 {
@@ -571,7 +574,7 @@ mod tests {
                 if let Ok(Some(value)) = scanner.push(&mut bytes) {
                     read += usize::from(message(&schema, input, &value).is_ok());
                 }
-                // Also what the scanner would have refused.
+                // Also parse input that the scanner would have rejected.
                 drop(message(&schema, input, &changed));
             }
         }

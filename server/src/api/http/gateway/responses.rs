@@ -1,6 +1,6 @@
-//! How outcomes look over HTTP: codes, bodies and lines.
+//! Builds the gateway's HTTP responses: status codes, bodies and stream lines.
 //!
-//! Compat: grpc-gateway's. Must not know: which RPC it was.
+//! Compat: the format is that of grpc-gateway. Must not know: which RPC was called.
 
 use axum::body::Body;
 use axum::http::{HeaderName, HeaderValue, StatusCode, header};
@@ -11,7 +11,7 @@ use super::write;
 
 const JSON: HeaderValue = HeaderValue::from_static("application/json");
 
-/// The HTTP code for a gRPC code.
+/// Returns the HTTP status code for a gRPC code.
 pub(super) fn http_code(code: Code) -> StatusCode {
     match code {
         Code::Ok => StatusCode::OK,
@@ -32,7 +32,7 @@ pub(super) fn http_code(code: Code) -> StatusCode {
     }
 }
 
-/// `{"code":…,"message":…}`; an empty message is left out.
+/// Formats a status as `{"code":…,"message":…}`. An empty message is omitted.
 fn error_object(status: &Status) -> String {
     let mut object = format!("{{\"code\":{}", status.code() as i32);
     if !status.message().is_empty() {
@@ -43,7 +43,7 @@ fn error_object(status: &Status) -> String {
     object
 }
 
-/// The answer to a request that failed.
+/// Builds the response to a failed request.
 pub(super) fn refusal(status: &Status) -> Response {
     let mut response = json(error_object(status));
     *response.status_mut() = http_code(status.code());
@@ -55,26 +55,27 @@ pub(super) fn refusal(status: &Status) -> Response {
     response
 }
 
-/// A stream that failed before its first message.
+/// Builds the response for a stream that failed before its first message.
 pub(super) fn stream_refusal(status: &Status) -> Response {
     let mut response = json(error_line(status));
     *response.status_mut() = http_code(status.code());
     response
 }
 
-/// The last line of a stream that failed.
+/// Formats the last line of a failed stream.
 pub(super) fn error_line(status: &Status) -> String {
     format!("{{\"error\":{}}}\n", error_object(status))
 }
 
-/// A good answer.
+/// Builds a successful JSON response.
 pub(super) fn success(body: impl Into<Body>) -> Response {
     let mut response = json(body);
     served(&mut response);
     response
 }
 
-/// A stream that ended well without a message: there is nothing to be a type of.
+/// Builds the response for a stream that ended successfully without a message. The body is empty,
+/// so it has no content type.
 pub(super) fn empty_stream() -> Response {
     Response::new(Body::empty())
 }
@@ -85,7 +86,8 @@ fn json(body: impl Into<Body>) -> Response {
     response
 }
 
-/// Compat: the gateway shows the one header of the call behind it.
+/// Adds the `grpc-metadata-content-type` header. Compat: grpc-gateway exposes this header of the
+/// underlying gRPC call.
 fn served(response: &mut Response) {
     const NAME: HeaderName = HeaderName::from_static("grpc-metadata-content-type");
     response.headers_mut().insert(NAME, HeaderValue::from_static("application/grpc"));

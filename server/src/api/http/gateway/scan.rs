@@ -1,23 +1,23 @@
-//! Finds one JSON value after the other in bytes that arrive in pieces, and refuses bad JSON.
+//! Splits a stream of byte chunks into consecutive JSON values, and rejects malformed JSON.
 //!
-//! Invariants: a value that is handed out is well-formed JSON (its strings may still hold bytes
-//! that are not UTF-8); nothing of a value above the limit is kept; nesting is bounded.
-//! Compat: the texts are those of Go's `encoding/json`, which is the first to look at a body in
-//! etcd's gateway. Must not know: what the values mean.
+//! Invariants: a returned value is well-formed JSON (its strings may still contain invalid UTF-8);
+//! no bytes beyond the size limit are buffered; nesting is bounded. Compat: error messages are
+//! those of Go's `encoding/json`, which is the first to parse a body in etcd's gateway. Must not
+//! know: what the values mean.
 
 use bytes::{Buf as _, Bytes};
 
-/// Deepest nesting. *Source*: Go's `encoding/json`.
+/// The maximum nesting depth. *Source*: Go's `encoding/json`.
 const DEPTH_MAX: usize = 10_000;
 
-/// Why there is no value.
+/// The reason why a JSON value could not be scanned.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) enum ScanError {
-    /// No JSON; the text names the character.
+    /// The input is not valid JSON. The message names the offending character.
     Malformed(String),
-    /// The bytes ended inside a value.
+    /// The input ended in the middle of a value.
     UnexpectedEnd,
-    /// The value has more bytes than the limit.
+    /// The value exceeds the size limit.
     TooLarge,
 }
 
@@ -31,7 +31,7 @@ impl std::fmt::Display for ScanError {
     }
 }
 
-/// What a container waits for.
+/// The part of an open object or array that is being scanned.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Inside {
     ObjectKey,
@@ -48,7 +48,7 @@ enum ScanState {
     EndValue,
     InString,
     Escape,
-    /// This many hexadecimal digits are still to come.
+    /// Inside a `\u` escape, with the number of hex digits that remain.
     EscapeHex(u8),
     Minus,
     Zero,
@@ -58,11 +58,11 @@ enum ScanState {
     Exponent,
     ExponentSign,
     ExponentDigits,
-    /// A word, and how many of its letters were seen.
+    /// Inside a literal (`true`, `false` or `null`), with the number of letters matched so far.
     Word(&'static str, usize),
 }
 
-/// What one byte did.
+/// The result of scanning one byte.
 enum ScanStep {
     Inside,
     /// The value is complete with this byte.
@@ -71,7 +71,7 @@ enum ScanStep {
     CompleteBefore,
 }
 
-/// Cuts values out of a stream of bytes.
+/// Extracts JSON values from a stream of bytes.
 #[derive(Debug)]
 pub(super) struct Scanner {
     state: ScanState,
@@ -81,12 +81,13 @@ pub(super) struct Scanner {
 }
 
 impl Scanner {
-    /// A scanner for values of at most `bytes_max` bytes.
+    /// Creates a scanner for values of at most `bytes_max` bytes.
     pub(super) fn new(bytes_max: usize) -> Self {
         Scanner { state: ScanState::BeginValue, open: Vec::new(), value: Vec::new(), bytes_max }
     }
 
-    /// Takes bytes up to the end of a value; what follows it stays in `bytes`.
+    /// Consumes bytes up to the end of the next value, and returns the value if it is complete. Any
+    /// following bytes stay in `bytes`.
     pub(super) fn push(&mut self, bytes: &mut Bytes) -> Result<Option<Vec<u8>>, ScanError> {
         let mut at = 0;
         while at < bytes.len() {
@@ -112,7 +113,8 @@ impl Scanner {
         Ok(None)
     }
 
-    /// The bytes have ended: a number may end only now.
+    /// Signals the end of the input and returns a pending top-level number, whose end is only known
+    /// at this point.
     pub(super) fn finish(&mut self) -> Result<Option<Vec<u8>>, ScanError> {
         if self.value.is_empty() {
             return Ok(None);
@@ -195,7 +197,7 @@ impl Scanner {
         self.ended()
     }
 
-    /// A string, word or container has ended with this byte.
+    /// Records that the current byte ended a string, literal, object or array.
     fn ended(&mut self) -> Result<ScanStep, ScanError> {
         self.state = ScanState::EndValue;
         Ok(if self.open.is_empty() { ScanStep::Complete } else { ScanStep::Inside })
@@ -290,7 +292,7 @@ fn invalid(byte: u8, context: &str) -> ScanError {
     ScanError::Malformed(format!("invalid character {} {context}", quoted(byte)))
 }
 
-/// One byte as Go quotes a character.
+/// Quotes a byte the way Go quotes a character.
 fn quoted(byte: u8) -> String {
     let inner = match byte {
         b'\'' => "\\'".to_owned(),
@@ -316,7 +318,7 @@ mod tests {
     fn all(text: &str) -> Result<Vec<String>, String> {
         let mut scanner = Scanner::new(1 << 20);
         let mut values = Vec::new();
-        // Byte by byte: where the pieces end must not matter.
+        // Feed one byte at a time, because chunk boundaries must not matter.
         for byte in text.as_bytes() {
             let mut piece = Bytes::copy_from_slice(&[*byte]);
             while !piece.is_empty() {

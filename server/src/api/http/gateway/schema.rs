@@ -1,46 +1,46 @@
-//! What the gateway needs to know of the messages, taken from the service descriptors once.
+//! The message schema that the gateway needs, built once from the service descriptors.
 //!
-//! Invariant: fields stand in the order of their declaration, in which JSON shows them.
-//! Must not know: paths, JSON, gRPC.
+//! Invariant: fields are kept in declaration order, which is also their order in JSON output. Must
+//! not know: paths, JSON, gRPC.
 
 use std::collections::HashMap;
 
 use prost_reflect::{DescriptorPool, FieldDescriptor, Kind as Described, MessageDescriptor};
 
-/// A message's place in the schema.
+/// The index of a message type in the schema.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) struct MessageIndex(usize);
 
-/// All messages that can be reached from an RPC.
+/// All message types that are reachable from an RPC.
 #[derive(Debug, Default)]
 pub(super) struct Schema {
     messages: Vec<Message>,
     places: HashMap<String, MessageIndex>,
 }
 
-/// One message.
+/// The fields of a message type.
 #[derive(Debug, Default)]
 pub(super) struct Message {
     pub(super) fields: Vec<MessageField>,
 }
 
-/// One field.
+/// The description of one field of a message type.
 #[derive(Debug)]
 pub(super) struct MessageField {
     pub(super) number: u32,
-    /// As the `.proto` file spells it; this is what answers show.
+    /// The field name as written in the `.proto` file. Responses use this name.
     pub(super) name: String,
-    /// The other name that requests may use, and the one in errors.
+    /// The camel-case name, which requests may also use and which appears in error messages.
     pub(super) json_name: String,
     pub(super) list: bool,
-    /// Whether zero differs from absent.
+    /// Whether the field distinguishes a zero value from an absent one.
     pub(super) presence: bool,
-    /// The full name of the oneof it belongs to.
+    /// The full name of the oneof that the field belongs to, if any.
     pub(super) oneof: Option<String>,
     pub(super) kind: FieldKind,
 }
 
-/// What a field holds: the kinds that etcd's API has.
+/// The type of a field. Only the types that etcd's API uses are covered.
 #[derive(Debug, Clone)]
 pub(super) enum FieldKind {
     Bool,
@@ -55,7 +55,7 @@ pub(super) enum FieldKind {
 }
 
 impl FieldKind {
-    /// As errors name it.
+    /// Returns the type name used in error messages.
     pub(super) fn name(&self) -> &'static str {
         match self {
             FieldKind::Bool => "bool",
@@ -72,7 +72,7 @@ impl FieldKind {
 }
 
 impl Message {
-    /// The field that a request means by a name.
+    /// Finds a field by its JSON name or its proto name.
     pub(super) fn named(&self, name: &str) -> Option<&MessageField> {
         let json = self.fields.iter().find(|field| field.json_name == name);
         json.or_else(|| self.fields.iter().find(|field| field.name == name))
@@ -80,12 +80,13 @@ impl Message {
 }
 
 impl Schema {
-    /// A message.
+    /// Returns the message type at `index`.
     pub(super) fn message(&self, index: MessageIndex) -> &Message {
         &self.messages[index.0]
     }
 
-    /// The messages that an RPC takes and gives; `None` when the descriptors do not have it.
+    /// Adds the request and response types of an RPC and returns their indexes, or `None` if the
+    /// descriptors lack the RPC.
     pub(super) fn of_method(
         &mut self,
         pool: &DescriptorPool,
@@ -109,7 +110,8 @@ impl Schema {
         index
     }
 
-    /// `None` for a kind that etcd's API does not use; a test checks that no field has one.
+    /// Converts a field descriptor. Returns `None` for a type that etcd's API does not use; a test
+    /// checks that no field has such a type.
     fn field(&mut self, field: &FieldDescriptor) -> Option<MessageField> {
         let kind = match field.kind() {
             Described::Bool => FieldKind::Bool,
@@ -142,8 +144,9 @@ impl Schema {
     }
 }
 
-/// The name in etcd's published files. Where ours differs, so that it reads better in Rust, the
-/// published one is spelled out as the name in JSON, which then is not the usual one.
+/// Returns the field's name in etcd's published `.proto` files. Where Engram renames a field to
+/// read better in Rust, it declares the published name as the JSON name, which then differs from
+/// the default camel-case name.
 fn published(field: &FieldDescriptor) -> String {
     let mut words = field.name().split('_');
     let first = words.next().unwrap_or_default().to_owned();

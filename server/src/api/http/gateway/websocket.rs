@@ -1,9 +1,9 @@
-//! The gateway over a WebSocket: each message is a piece of the request's body, each line of the
-//! answer a message. Browsers cannot stream a request in another way.
+//! The gateway over a WebSocket: each incoming message is a chunk of the request body, and each
+//! line of the response is sent as a message. Browsers have no other way to stream a request.
 //!
-//! Invariant: a client that does not read stops its own call only; messages wait in a channel of
-//! one. Compat: etcd's proxy; the token may come as the sub-protocol `Bearer, <token>` or in the
-//! cookie `token`, since browsers cannot set headers here.
+//! Invariant: a client that does not read blocks only its own call; messages wait in a channel of
+//! capacity one. Compat: follows etcd's WebSocket proxy; the token may come as the sub-protocol
+//! `Bearer, <token>` or in the cookie `token`, because browsers cannot set headers on a WebSocket.
 
 use axum::body::{Body, Bytes};
 use axum::extract::FromRequestParts as _;
@@ -17,7 +17,7 @@ use tokio_stream::wrappers::ReceiverStream;
 
 use super::{Gateway, Rest};
 
-/// Whether a request asks for a WebSocket.
+/// Returns whether the request headers ask for a WebSocket upgrade.
 pub(super) fn is_wanted(headers: &HeaderMap) -> bool {
     let has = |name: header::HeaderName, word: &str| {
         let values = headers.get_all(name).into_iter().filter_map(|value| value.to_str().ok());
@@ -26,14 +26,14 @@ pub(super) fn is_wanted(headers: &HeaderMap) -> bool {
     has(header::CONNECTION, "upgrade") && has(header::UPGRADE, "websocket")
 }
 
-/// Changes the protocol and carries the call on.
+/// Upgrades the connection to a WebSocket and runs the call over it.
 pub(super) async fn upgraded(gateway: Gateway, parts: &mut Parts) -> Response {
     let upgrade = match WebSocketUpgrade::from_request_parts(parts, &()).await {
         Ok(upgrade) => upgrade.max_message_size(gateway.0.value_bytes_max),
         Err(refused) => return refused.into_response(),
     };
     let mut inner = parts.clone();
-    // Compat: whatever the method was, the call is a POST.
+    // Compat: the call is treated as a POST, regardless of the request's method.
     inner.method = Method::POST;
     if let Some(token) = token(&parts.headers) {
         inner.headers.insert(header::AUTHORIZATION, token);
@@ -65,7 +65,7 @@ fn token_cookie(headers: &HeaderMap) -> Option<&[u8]> {
     })
 }
 
-/// Runs one call over a socket; ends with either side.
+/// Runs one call over a WebSocket, until the client disconnects or the response ends.
 async fn carry(gateway: Gateway, parts: Parts, socket: WebSocket) {
     let (mut out, mut incoming) = socket.split();
     let (pieces, body) = mpsc::channel::<Result<Bytes, std::convert::Infallible>>(1);
@@ -79,7 +79,8 @@ async fn carry(gateway: Gateway, parts: Parts, socket: WebSocket) {
             };
             let line = [payload.as_ref(), b"\n"].concat();
             if pieces.send(Ok(line.into())).await.is_err() {
-                // The call takes no more requests; its answers go on until the client leaves.
+                // The call accepts no more requests. Responses continue until the client
+                // disconnects.
                 while let Some(Ok(message)) = incoming.next().await {
                     if matches!(message, Message::Close(_)) {
                         return;

@@ -1,7 +1,7 @@
-//! From a protobuf message to JSON, by the schema.
+//! Converts a protobuf message to JSON, using the schema.
 //!
-//! Compat: protobuf's JSON mapping with the fields' own names: 64-bit numbers as strings, bytes as
-//! base64, zero left out unless it differs from absent, enums by name.
+//! Compat: protobuf's JSON mapping with the proto field names: 64-bit numbers as strings, bytes as
+//! base64, enums by name, and zero values omitted unless the field distinguishes zero from absent.
 //! Must not know: HTTP, RPCs.
 
 use std::fmt::Write as _;
@@ -12,11 +12,12 @@ use prost::encoding::{WireType, decode_key, decode_varint};
 
 use super::schema::{FieldKind, MessageField, MessageIndex, Schema};
 
-/// Our own services wrote an invalid message: a defect, returned as an error.
+/// The error for an invalid protobuf message from one of Engram's own services, which indicates a
+/// bug.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) struct NoMessage;
 
-/// Appends a message.
+/// Appends the JSON form of an encoded message to `out`.
 pub(super) fn message(
     schema: &Schema,
     index: MessageIndex,
@@ -29,14 +30,14 @@ pub(super) fn message(
         let place = fields.iter().position(|field| field.number == number);
         values.extend(place.map(|place| (place, value)));
     })?;
-    // Stable: the elements of a list stay in their order.
+    // The sort is stable, so the elements of a repeated field keep their order.
     values.sort_by_key(|(place, _)| *place);
     out.push('{');
     let mut first = true;
     for same in values.chunk_by(|(left, _), (right, _)| left == right) {
         let field = &fields[same[0].0];
         let list = field.list;
-        // Of a single field the last value counts.
+        // For a non-repeated field, the last value wins.
         let values = if list { same } else { &same[same.len() - 1..] };
         if !list && !field.presence && values[0].1.is_zero() {
             continue;
@@ -129,7 +130,7 @@ fn value(
     .map_err(|_| NoMessage)
 }
 
-/// Appends a text in quotes.
+/// Appends `text` as a quoted and escaped JSON string.
 pub(super) fn text(text: &str, out: &mut String) {
     out.push('"');
     for character in text.chars() {
@@ -152,7 +153,7 @@ pub(super) fn text(text: &str, out: &mut String) {
     out.push('"');
 }
 
-/// A value as it is on the wire.
+/// A field value in protobuf wire format.
 #[derive(Debug, Clone, Copy)]
 enum WireValue<'a> {
     Varint(u64),
@@ -183,7 +184,7 @@ fn split<'a>(
                 let length = usize::try_from(length).map_err(|_| NoMessage)?;
                 each(number, WireValue::Bytes(take(&mut bytes, length)?));
             }
-            // No field of etcd's is of these; an unknown one is skipped.
+            // No etcd field uses these wire types, so the field is unknown and is skipped.
             WireType::SixtyFourBit => drop(take(&mut bytes, 8)?),
             WireType::ThirtyTwoBit => drop(take(&mut bytes, 4)?),
             WireType::StartGroup | WireType::EndGroup => return Err(NoMessage),

@@ -20,17 +20,22 @@ use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 
 use crate::api::listeners::frames::{CONTINUATION, Frame, HEADER_BYTES, HEADERS, PREFACE_BYTES};
 
-/// The authority that handlers see instead. It is not empty and not an address, so the check of
-/// host names rejects it. No web page has it as its origin: browsers do not connect to port 0.
+/// The authority that handlers see instead of an invalid one. It is neither empty nor an address,
+/// so the host name check rejects it. No web page has it as its origin, because browsers do not
+/// connect to port 0.
 const REPLACEMENT: &[u8] = b"authority.invalid:0";
-/// *Units*: bytes of a header list, as HTTP/2 counts them. Such a list fits into one frame.
+/// The maximum size of a decoded header list. Such a list fits into one frame. *Units*: bytes, as
+/// HTTP/2 counts them.
 const LIST_BYTES_MAX: usize = 16 << 10;
-/// *Units*: bytes that HTTP/2 adds for each field of a list. *Source*: RFC 9113, section 6.5.2.
+/// The overhead that HTTP/2 counts for each field of a header list. *Units*: bytes. *Source*: RFC
+/// 9113, section 6.5.2.
 const FIELD_OVERHEAD_BYTES: usize = 32;
-/// *Units*: bytes of one block as the client sends it, with frame headers and padding.
+/// The maximum size of one header block as the client sends it, including frame headers and
+/// padding. *Units*: bytes.
 const BLOCK_BYTES_MAX: usize = LIST_BYTES_MAX + 1024;
 const BLOCK_FRAMES_MAX: usize = 32;
-/// *Units*: bytes of the HPACK table. The server announces no size, so this default holds.
+/// The size of the HPACK table. The server announces no size, so this default applies. *Units*:
+/// bytes.
 const TABLE_BYTES_MAX: usize = 4096;
 
 const END_STREAM: u8 = 0x01;
@@ -39,10 +44,11 @@ const PADDED: u8 = 0x08;
 const PRIORITY: u8 = 0x20;
 const PRIORITY_BYTES: usize = 5;
 
-/// A client's connection, from its preface on. Output passes unchanged.
+/// Wraps a client connection, starting at its preface, and replaces invalid authorities in its
+/// input. Output passes through unchanged.
 pub(super) struct AuthorityAdapter<I> {
     connection: I,
-    /// `None` once the connection is known not to need it.
+    /// The header rewriter, or `None` once the connection is known not to need it.
     rewriter: Option<Box<Rewriter>>,
 }
 
@@ -100,7 +106,8 @@ struct Rewriter {
     decoder: Decoder<'static>,
     input: BytesMut,
     output: BytesMut,
-    /// The rest of the preface or of a frame that passes unchanged.
+    /// The number of remaining bytes of the preface or the current frame that pass through
+    /// unchanged.
     verbatim_bytes: usize,
 }
 
@@ -125,7 +132,8 @@ impl Rewriter {
             if frame.kind == HEADERS {
                 return match self.convert_block(frame) {
                     Ok(is_complete) => Ok(is_complete),
-                    // h2 has seen no block yet, so it can judge this one.
+                    // h2 has not seen a header block yet, so pass this one through and let h2
+                    // validate it.
                     Err(_) if self.mode == RewriteMode::Undecided => {
                         self.switch_off();
                         Ok(true)
@@ -216,7 +224,7 @@ fn first_fragment(mut payload: &[u8], flags: u8) -> Option<&[u8]> {
     if flags & PRIORITY != 0 { payload.get(PRIORITY_BYTES..) } else { Some(payload) }
 }
 
-/// Appends a field that uses no table. *Source*: RFC 7541, section 6.2.2.
+/// Appends a header field as an HPACK literal without indexing. *Source*: RFC 7541, section 6.2.2.
 fn put_literal(block: &mut Vec<u8>, name: &[u8], value: &[u8]) {
     block.push(0);
     for text in [name, value] {

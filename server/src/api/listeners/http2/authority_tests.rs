@@ -1,5 +1,5 @@
-//! Seeded property tests of the adapter. A model client encodes requests in all the ways that HPACK
-//! and HTTP/2 allow, and h2 must receive what the client meant.
+//! Seeded property tests of the authority adapter. A model client encodes requests in all the ways
+//! that HPACK and HTTP/2 allow, and h2 must decode the requests that the client intended.
 
 use std::collections::VecDeque;
 
@@ -45,7 +45,7 @@ impl ModelClient {
         client
     }
 
-    /// Sends twenty requests, of which the first has one of these authorities.
+    /// Sends twenty requests. The first request uses one of the authorities in `first`.
     fn send_requests(&mut self, first: &[&str]) -> Vec<ModelRequest> {
         let later = [first, &VALID[..]].concat();
         let send = |number: u32| {
@@ -71,7 +71,7 @@ impl ModelClient {
             metadata.push((format!("x-{number}"), "v".repeat(bytes)));
             self.put_field(&mut block, &metadata[number]);
         }
-        // A body that looks like frames.
+        // Use a request body that looks like HTTP/2 frames.
         let body = [0, 0, 0, HEADERS].repeat(self.random.random_range(0..4) * 50);
         self.put_block(stream, &block, if body.is_empty() { END_STREAM } else { 0 });
         if !body.is_empty() {
@@ -91,7 +91,7 @@ impl ModelClient {
             1 => dynamic.map_or(0, |at| FIRST_DYNAMIC_INDEX + at),
             _ => 0,
         };
-        // With indexing, without it, or never indexed.
+        // Choose an HPACK literal form: with indexing, without indexing, or never indexed.
         let forms = [(0x40, 6), (0x40, 6), (0x00, 4), (0x10, 4)];
         let (form, prefix_bits) = *forms.choose(&mut self.random).expect("not empty");
         put_integer(block, form, prefix_bits, name_index);
@@ -150,7 +150,7 @@ impl ModelClient {
         self.wire.extend(payload);
     }
 
-    /// Returns what the adapter makes of the sent bytes, which arrive in pieces of random size.
+    /// Feeds the sent bytes to the adapter in chunks of random size and returns its output.
     fn adapt(&mut self) -> io::Result<Vec<u8>> {
         let mut rest = &self.wire[..];
         let mut adapter = AuthorityAdapter::new(&b""[..]);
@@ -233,7 +233,7 @@ fn blocks_and_tables_above_the_limits_end_the_connection() {
     let mut large_field = vec![0x40, 1, b'x'];
     put_integer(&mut large_field, 0, 7, 4000);
     large_field.extend([b'v'; 4000]);
-    // Four more references to that field exceed the limit of a list.
+    // Four more references to the large field exceed the header list size limit.
     let expanding = [&large_field[..], &[0xbe; 4]].concat();
     let mut large_table = Vec::new();
     put_integer(&mut large_table, 0x20, 5, TABLE_BYTES_MAX + 1);
@@ -241,7 +241,7 @@ fn blocks_and_tables_above_the_limits_end_the_connection() {
     for (flags, block) in [(END_HEADERS, expanding), (END_HEADERS, large_table), (0, Vec::new())] {
         let mut client = ModelClient::new(0);
         client.send_request(1, INVALID[0]);
-        // The block first restores the full size of the table.
+        // The header block first restores the HPACK table to its full size.
         client.put_frame(HEADERS, flags, 3, &[&[0x3f, 0xe1, 0x1f], &block[..]].concat());
         for _ in 0..BLOCK_FRAMES_MAX {
             client.put_frame(CONTINUATION, 0, 3, b"");

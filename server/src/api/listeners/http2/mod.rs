@@ -32,7 +32,8 @@ use crate::limits::{
     HEADER_BYTES_MAX, HTTP2_CONNECTION_WINDOW, HTTP2_FRAME_BYTES_MAX, HTTP2_STREAM_WINDOW,
 };
 
-/// How long a client may take to acknowledge a ping if the flag is 0. *Source*: grpc-go.
+/// The timeout for a client to acknowledge a ping if `--grpc-keepalive-timeout` is 0. *Source*:
+/// grpc-go.
 const PING_TIMEOUT_DEFAULT: Duration = Duration::from_secs(20);
 
 /// Serves the connection until it closes. Sends GOAWAY when `drain` resolves; the caller
@@ -59,7 +60,8 @@ pub(super) async fn serve<I: AsyncRead + AsyncWrite + Unpin>(
             closed = accept_requests(&mut connection, &handler) => closed?,
             () = lost => return Ok(()),
         }
-        // The client closes first: input to a closed socket makes TCP drop the unsent responses.
+        // Wait for the client to close first, because input on a closed socket makes TCP drop the
+        // unsent responses.
         drop(connection);
         drop(tokio::io::copy(&mut socket, &mut tokio::io::sink()).await);
         Ok(())
@@ -111,7 +113,7 @@ async fn accept_requests<I: AsyncRead + AsyncWrite + Unpin>(
     Ok(())
 }
 
-/// Pings a client that is silent, and returns if it stays silent.
+/// Pings an idle client, and returns if the client does not respond.
 async fn wait_until_lost(pings: Option<PingPong>, config: &ServerConfig, pace: &ReadPace) {
     let (Some(mut pings), Some(interval)) = (pings, config.keepalive_interval) else {
         return pending().await;

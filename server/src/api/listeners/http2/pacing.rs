@@ -17,9 +17,11 @@ use parking_lot::Mutex;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::time::Instant;
 
-/// *Units*: bytes read in one turn of the task; a few thousand of the smallest requests.
+/// The maximum amount read each time the connection's task is polled, which is a few thousand of
+/// the smallest requests. *Units*: bytes.
 const TURN_BYTES: usize = 128 << 10;
-/// *Units*: bytes read while no output can be written. Every frame may queue a response.
+/// The maximum amount read while output is blocked, because every incoming frame may queue a
+/// response. *Units*: bytes.
 const BLOCKED_BYTES: usize = 1 << 20;
 
 /// The state that a [`PacedConnection`] shares with the task that polls it.
@@ -50,7 +52,7 @@ impl ReadPace {
 pub(super) struct PacedConnection<I> {
     connection: I,
     pace: Arc<ReadPace>,
-    /// Bytes read since output began to wait; `None` while it does not wait.
+    /// The number of bytes read since output became blocked, or `None` while it is not blocked.
     blocked_bytes: Option<usize>,
 }
 

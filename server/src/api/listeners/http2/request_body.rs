@@ -18,7 +18,8 @@ use parking_lot::Mutex;
 use tonic::Status;
 use tonic::body::Body;
 
-/// *Units*: bytes that the handler gets at a time. They leave the window before it decodes them.
+/// The maximum chunk size passed to the handler. A chunk's flow-control capacity is released before
+/// the handler decodes it. *Units*: bytes.
 const CHUNK_BYTES_MAX: usize = 64 << 10;
 
 /// Returns the body for the handler, and the collector that fills it.
@@ -35,13 +36,14 @@ pub(super) fn split(mut frames: RecvStream) -> (Body, FrameCollector) {
 struct BodyBuffer {
     bytes: BytesMut,
     is_complete: bool,
-    /// Why the request ended early. The handler gets it after the bytes.
+    /// The error that ended the request early. The handler receives it after the buffered bytes.
     error: Option<Status>,
     reader: Option<Waker>,
     is_abandoned: bool,
 }
 
-/// Moves frames from h2 to the body. Empty once the request has ended.
+/// Moves DATA frames from h2 into the request body's buffer. Holds `None` once the request has
+/// ended.
 #[derive(Debug)]
 pub(super) struct FrameCollector(Option<(RecvStream, Arc<Mutex<BodyBuffer>>)>);
 
@@ -111,7 +113,7 @@ impl http_body::Body for RequestBody {
                 buffer.reader = Some(context.waker().clone());
                 return Poll::Pending;
             }
-            // The allocation goes too, so that an idle stream keeps none.
+            // Take the buffer's allocation too, so that an idle stream holds no memory.
             1..=CHUNK_BYTES_MAX => std::mem::take(&mut buffer.bytes),
             _ => buffer.bytes.split_to(CHUNK_BYTES_MAX),
         };
@@ -134,6 +136,6 @@ impl Drop for RequestBody {
 }
 
 fn release(window: &mut FlowControl, bytes: usize) {
-    // It fails only if h2 has already released the bytes of a closed stream.
+    // The release fails only if h2 has already released the bytes of a closed stream.
     drop(window.release_capacity(bytes));
 }

@@ -62,7 +62,8 @@ async fn run_handler(
     .await
 }
 
-/// Gives a page the headers that it would have over HTTP/1.
+/// Removes the connection headers that HTTP/2 forbids from an HTTP page, and adds the `Date` and
+/// `Content-Length` that it would have over HTTP/1.
 fn complete_page_headers(headers: &mut HeaderMap, body: &MeteredBody) {
     for name in CONNECTION_HEADERS {
         headers.remove(name);
@@ -94,7 +95,8 @@ async fn send_body(mut body: MeteredBody, mut stream: SendStream<Bytes>) -> Resu
             }
         };
         if !data.is_empty() {
-            // h2 buffers the rest of the chunk. A larger claim would make other streams wait.
+            // Reserve only one byte; h2 buffers the rest of the chunk. A larger reservation would
+            // make other streams wait.
             stream.reserve_capacity(1);
             poll_fn(|context| poll_window(&mut stream, context)).await?;
         }
@@ -119,7 +121,7 @@ fn poll_window(
     Poll::Ready(Ok(()))
 }
 
-/// Fails if the stream was reset, and otherwise wakes the task when it is.
+/// Fails if the stream was reset. Otherwise, registers the task to be woken by a reset.
 fn check_open(stream: &mut SendStream<Bytes>, context: &mut Context<'_>) -> Result<(), h2::Error> {
     match stream.poll_reset(context) {
         Poll::Ready(reason) => Err(reason?.into()),

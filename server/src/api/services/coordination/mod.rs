@@ -1,10 +1,10 @@
-//! What locks and elections are made of: keys that are held by leases and wait for one another in
-//! the order in which they were made.
+//! The building blocks of the Lock and Election services: keys that are attached to leases and
+//! queue in order of their create revision.
 //!
-//! Invariants: everything goes through the KV and Lease services as the caller itself would ask
-//! them, so that shape, permissions and limits are checked there and nowhere else; a caller that
-//! goes away while it waits leaves no key of its own behind.
-//! Must not know: which of the two services asks.
+//! Invariants: all operations go through the KV and Lease services with the caller's credentials,
+//! so validation, permissions and limits are checked only there; a caller that disconnects while
+//! waiting leaves no key behind. Must not know: whether the Lock or the Election service is
+//! calling.
 
 mod own_client;
 mod place;

@@ -1,7 +1,7 @@
 //! A client with which the member calls its own services on behalf of a caller.
 //!
-//! Invariant: each request carries the caller's metadata and identity.
-//! Must not know: what the keys are for.
+//! Invariant: each request carries the caller's metadata and identity. Must not know: the purpose
+//! of the keys.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -26,10 +26,11 @@ use crate::api::services::{KvService, LeaseService};
 use crate::member::Member;
 use crate::member::auth::Caller;
 
-/// *Units*: seconds. *Source*: etcd's session of a caller that brings no lease.
+/// The TTL of the lease that is granted to a caller without one. *Units*: seconds. *Source*: etcd's
+/// default session TTL.
 const SESSION_TTL_S: i64 = 60;
 
-/// Asks the member's own services as the caller would. Clones ask for the same caller.
+/// Calls the member's own services with a caller's credentials. Clones act for the same caller.
 #[derive(Clone)]
 pub(crate) struct OwnClient {
     member: Arc<Member>,
@@ -37,21 +38,22 @@ pub(crate) struct OwnClient {
     extensions: Extensions,
 }
 
-/// The first key of a range, and the header it was read with.
+/// The first key of a range, and the response header of the read.
 pub(crate) struct FirstKey {
     pub(crate) header: ResponseHeader,
     pub(crate) first: Option<KeyValue>,
 }
 
 impl OwnClient {
-    /// A client for the caller of this request; the request's message is given back.
+    /// Creates a client for the caller of `request`, and returns it together with the request's
+    /// message.
     pub(crate) fn of<T>(member: &Arc<Member>, request: Request<T>) -> (Self, T) {
         let (metadata, extensions, message) = request.into_parts();
         (Self { member: Arc::clone(member), metadata, extensions }, message)
     }
 
-    /// What ends a call that waits: the member stops, or the caller wants a leader and there is
-    /// none.
+    /// Returns the conditions that end a waiting call: the member stops, or the caller requires a
+    /// leader and there is none.
     pub(crate) fn end(&self) -> StreamEnd {
         StreamEnd::of(&self.member, &self.metadata)
     }
@@ -60,7 +62,8 @@ impl OwnClient {
         Request::from_parts(self.metadata.clone(), self.extensions.clone(), message)
     }
 
-    /// The lease of a caller's session: its own, or a new one-minute lease that is not renewed.
+    /// Returns the lease for a caller's session: `lease` if it is set, or else a new one-minute
+    /// lease that is not renewed.
     pub(crate) async fn session(&self, lease: i64) -> Result<i64, Status> {
         if lease != 0 {
             return Ok(lease);
@@ -75,7 +78,7 @@ impl OwnClient {
         Ok(answer.into_inner())
     }
 
-    /// Deletes one key; the header of the deletion.
+    /// Deletes one key and returns the response header.
     pub(crate) async fn delete(&self, key: Bytes) -> Result<Option<ResponseHeader>, Status> {
         let request = DeleteRangeRequest { key, ..Default::default() };
         let answer = KvService(Arc::clone(&self.member)).delete_range(self.ask(request)).await?;
@@ -92,8 +95,8 @@ impl OwnClient {
         })
     }
 
-    /// Watches a range from a revision on. Order: the caller has read the range before, so its
-    /// permission was checked.
+    /// Watches a range, starting at revision `from`. Order: the caller has already read the range,
+    /// so its permission was checked.
     pub(crate) async fn watch(&self, key: Bytes, range_end: Bytes, from: i64) -> OwnWatch {
         let (control, output) = self.member.hub().open_stream();
         let request =
@@ -101,7 +104,7 @@ impl OwnClient {
         let (watched, owner) = WatchedRange::of(&request);
         let caller = self.extensions.get().cloned().unwrap_or(Caller::anonymous());
         if let Ok(identity) = self.member.authorize(&caller, call_of(&request)).await {
-            // It is set only here; without it the first event is refused.
+            // The owner is set only here. Without an owner, the first event is rejected.
             let _first = owner.set(caller.owner(identity));
         }
         control.create(request).await;
@@ -109,26 +112,25 @@ impl OwnClient {
     }
 }
 
-/// The key-value of an answer; the store encoded it.
+/// Decodes a key-value pair that the store returned in encoded form.
 pub(crate) fn decoded(kv: &spliced::EncodedKeyValue) -> Result<KeyValue, Status> {
     kv.decode().map_err(|error| Status::internal(format!("a stored key does not decode: {error}")))
 }
 
-/// The events of one range, one by one.
+/// A watch on one range that yields its events one at a time.
 pub(crate) struct OwnWatch {
     member: Arc<Member>,
     output: watch::WatchOutput,
-    /// Held against what the caller may read, with each event.
+    /// The watched range, which is checked against the caller's read permission for each event.
     watched: WatchedRange,
     waiting: VecDeque<(ResponseHeader, Event)>,
 }
 
 impl OwnWatch {
-    /// The next event, with the header of the answer that carried it.
+    /// Returns the next event and the header of the watch response that carried it.
     ///
-    /// *Errors*: history was compacted below the start, or cannot be read; the caller may not read
-    /// this any more.
-    /// *Cancellation*: may be dropped and asked again.
+    /// *Errors*: the start revision was compacted, the history cannot be read, or the caller has
+    /// lost read permission. *Cancellation*: safe to drop and call again.
     pub(crate) async fn next(&mut self) -> Result<(ResponseHeader, Event), Status> {
         loop {
             if let Some(event) = self.waiting.pop_front() {

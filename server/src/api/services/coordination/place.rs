@@ -1,10 +1,11 @@
-//! A place in a queue: one key under a prefix, held by a lease. Whose key was made first has its
-//! turn; the others wait until every key made before theirs is gone.
+//! A position in a lock or election queue: one key under a prefix, attached to a lease. The key
+//! with the lowest create revision holds the lock; every other key waits until all older keys are
+//! deleted.
 //!
-//! Invariants: a place is taken in one transaction, so two callers never see each other as second;
-//! the same lease has the same place, however often it asks.
-//! Compat: keys and order are those of etcd's own client library, so that its locks and elections
-//! and these are the same ones.
+//! Invariants: a position is taken in a single transaction, so two callers never both see
+//! themselves as second; repeated requests with the same lease keep the same position. Compat: the
+//! keys and their order match etcd's client library, so its locks and elections interoperate with
+//! these.
 
 use bytes::Bytes;
 use proto::etcdserverpb::compare::{CompareResult, CompareTarget, TargetUnion};
@@ -21,7 +22,7 @@ use tonic::Status;
 
 use super::own_client::{FirstKey, OwnClient, OwnWatch, decoded};
 
-/// The prefix under which a name's callers queue.
+/// Returns the key prefix of the queue for a lock or election name.
 pub(crate) fn prefix_of(name: &[u8]) -> Vec<u8> {
     [name, b"/"].concat()
 }
@@ -29,32 +30,33 @@ pub(crate) fn prefix_of(name: &[u8]) -> Vec<u8> {
 /// A caller's key in a queue.
 #[derive(Clone, Debug)]
 pub(crate) struct QueuePlace {
-    /// The key.
+    /// The queue key: the prefix followed by the lease ID in hexadecimal.
     pub(crate) key: Bytes,
-    /// The revision that made the key: the caller's number in the queue.
+    /// The key's create revision, which determines the caller's position in the queue.
     pub(crate) made_at: i64,
 }
 
-/// How a place was taken.
+/// The result of joining a queue.
 pub(crate) struct EnqueueOutcome {
     pub(crate) place: QueuePlace,
-    /// The header of the transaction.
+    /// The response header of the transaction that joined the queue.
     pub(crate) header: ResponseHeader,
-    /// What the caller's key held, if it was there already.
+    /// The caller's existing key-value pair, if the caller was already in the queue.
     pub(crate) before: Option<KeyValue>,
-    /// The number of the one whose turn it is.
+    /// The create revision of the key at the head of the queue.
     pub(crate) first: Option<i64>,
 }
 
 impl EnqueueOutcome {
-    /// Whether the caller has its turn at once.
+    /// Returns whether the caller is already at the head of the queue.
     pub(crate) fn is_first(&self) -> bool {
         self.first.is_none_or(|first| first == self.place.made_at)
     }
 }
 
 impl QueuePlace {
-    /// Takes the place of `lease` under `prefix`, or finds it taken by the same lease.
+    /// Adds the key for `lease` to the queue under `prefix`, or finds the key if that lease is
+    /// already queued.
     pub(crate) async fn take(
         client: &OwnClient,
         prefix: &[u8],
@@ -79,24 +81,24 @@ impl QueuePlace {
         Ok(EnqueueOutcome { place: QueuePlace { key, made_at }, header, before, first })
     }
 
-    /// The first key in the queue under a prefix.
+    /// Returns the key at the head of the queue under `prefix`.
     pub(crate) async fn turn(client: &OwnClient, prefix: &[u8]) -> Result<FirstKey, Status> {
         client.first(oldest_of(prefix)).await
     }
 
-    /// Watches for new queue entries under a prefix from a revision on.
+    /// Watches the queue under `prefix` for new entries, starting at revision `from`.
     pub(crate) async fn comers(client: &OwnClient, prefix: &[u8], from: i64) -> OwnWatch {
         client.watch(prefix.to_vec().into(), prefix_end(prefix).into(), from).await
     }
 
-    /// The read of the caller's own key.
+    /// Returns the range request that reads the caller's own key.
     pub(crate) fn read(&self) -> RangeRequest {
         RangeRequest { key: self.key.clone(), ..Default::default() }
     }
 
-    /// Waits until no key made before this one is left.
+    /// Waits until all keys with an earlier create revision are deleted.
     ///
-    /// *Cancellation*: may be dropped; nothing was changed.
+    /// *Cancellation*: safe to drop, because it changes nothing.
     pub(crate) async fn wait_for_turn(
         &self,
         client: &OwnClient,
@@ -115,7 +117,7 @@ impl QueuePlace {
         }
     }
 
-    /// Writes a value into the caller's key, if it is still the one that was made.
+    /// Writes a value to the caller's key if the key still has its original create revision.
     pub(crate) async fn write(
         &self,
         client: &OwnClient,
@@ -126,7 +128,7 @@ impl QueuePlace {
         self.if_mine(client, Op::RequestPut(put)).await
     }
 
-    /// Gives the place up, if it is still the one that was taken.
+    /// Deletes the caller's key if it still has its original create revision.
     pub(crate) async fn leave(&self, client: &OwnClient) -> Result<spliced::TxnResponse, Status> {
         let delete = DeleteRangeRequest { key: self.key.clone(), ..Default::default() };
         self.if_mine(client, Op::RequestDeleteRange(delete)).await
@@ -139,7 +141,8 @@ impl QueuePlace {
     }
 }
 
-/// The key of a lease's place: the lease in hexadecimal digits, as Go prints them.
+/// Returns the queue key of a lease: the prefix and the lease ID in hexadecimal, formatted as Go
+/// does.
 fn key_of(prefix: &[u8], lease: i64) -> Bytes {
     let sign = if lease < 0 { "-" } else { "" };
     let digits = format!("{sign}{:x}", lease.unsigned_abs());
@@ -171,7 +174,7 @@ fn operations<const N: usize>(requests: [Op; N]) -> Vec<RequestOp> {
     requests.into_iter().map(|request| RequestOp { request: Some(request) }).collect()
 }
 
-/// The first key that the operation at `at` read.
+/// Returns the first key read by the transaction operation at index `at`.
 fn first_of(answer: &spliced::TxnResponse, at: usize) -> Result<Option<KeyValue>, Status> {
     let operation = answer.responses.get(at).and_then(|operation| operation.response.as_ref());
     match operation {

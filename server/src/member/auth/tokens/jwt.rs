@@ -1,9 +1,9 @@
-//! JWTs: the user, the auth revision and the expiry time, signed.
+//! Signed JWTs that carry the user name, the auth revision and the expiry time.
 //!
-//! Invariants: only the configured method is accepted, so a token cannot choose how it is checked;
-//! a token without a user or a revision is invalid.
-//! Compat: etcd's claims. A JWT cannot be revoked: it is valid until it expires, or until the first
-//! change of users makes its revision old.
+//! Invariants: only the configured signing method is accepted, so a token cannot choose how it is
+//! verified; a token without a user or a revision is invalid. Compat: the claims are etcd's. A JWT
+//! cannot be revoked: it is valid until it expires, or until a change to users makes its auth
+//! revision stale.
 
 use std::path::Path;
 use std::time::Duration;
@@ -20,10 +20,11 @@ use crate::config::{AuthTokenError, JwtOptions};
 use crate::member::error::ServeError;
 use crate::tls::read_file;
 
-/// Compat: etcd cannot sign when it was given a public key alone.
+/// Compat: etcd's error for signing a token when only a public key is configured.
 const VERIFY_ONLY: &str = "auth: token signing attempted with verify-only key";
 
-/// Compat: Go reads every JSON number as a float. A missing time is not checked.
+/// The claims of a received JWT. Compat: Go parses every JSON number as a float, and a missing
+/// `exp` or `nbf` is not checked.
 #[derive(Deserialize)]
 struct ReceivedClaims {
     exp: Option<f64>,
@@ -32,16 +33,16 @@ struct ReceivedClaims {
     username: String,
 }
 
-/// Makes and checks JWTs.
+/// Signs and verifies JWTs.
 pub(crate) struct JwtTokens {
     keys: JwtKeys,
     ttl: Duration,
 }
 
 impl JwtTokens {
-    /// Reads the keys.
+    /// Loads the key files named in the options.
     ///
-    /// *Errors*: etcd's texts.
+    /// *Errors*: a key is missing or invalid; the messages are etcd's.
     pub(crate) fn open(options: &JwtOptions) -> Result<Self, AuthTokenError> {
         let read = |path: &Option<std::path::PathBuf>| {
             path.as_deref().map(|path: &Path| read_file(path)).transpose()
@@ -52,7 +53,7 @@ impl JwtTokens {
         Ok(JwtTokens { keys, ttl: options.ttl })
     }
 
-    /// A token for a user at an auth revision.
+    /// Signs a token for a user at the given auth revision.
     pub(crate) fn sign(&self, username: &str, revision: u64) -> Result<String, ServeError> {
         let key = self.keys.signing.as_ref().ok_or(ServeError::Unknown(VERIFY_ONLY))?;
         let exp = since_1970().saturating_add(self.ttl).as_secs();
@@ -60,7 +61,7 @@ impl JwtTokens {
         token::sign_with(key, &claims).map_err(|_| ServeError::Unknown("the token is not signed"))
     }
 
-    /// The claims of a token, if it is valid and has not expired.
+    /// Verifies a token and returns its claims if it is valid and has not expired.
     pub(crate) fn read(&self, token: &str) -> Result<TokenClaims, EtcdError> {
         let now = since_1970().as_secs_f64().floor();
         let is_current = |claims: &ReceivedClaims| {
@@ -70,8 +71,8 @@ impl JwtTokens {
             .and_then(|it| ReceivedClaims::deserialize(it.verified_by(&self.keys.verifying)?).ok())
             .filter(is_current)
             .ok_or(EtcdError::InvalidAuthToken)?;
-        // Rounds as Go's conversion does, towards zero.
-        // Compat: 0 means "no user". No revision is negative, so a negative one counts as old.
+        // Truncate towards zero, as Go's conversion does. Compat: revision 0 means "no user". No
+        // real revision is negative, so a negative value is treated as stale.
         let auth_revision = if given.revision < 0.0 { 1 } else { given.revision as u64 };
         Ok(TokenClaims { username: given.username.into(), auth_revision })
     }
@@ -83,7 +84,7 @@ mod tests {
 
     use super::*;
 
-    // Made for these tests by OpenSSL; they guard nothing.
+    // These keys were generated with OpenSSL for the tests only and protect nothing.
     const RSA: &str = include_str!("keys_for_tests/rsa.pem");
     const RSA_PKCS1: &str = include_str!("keys_for_tests/rsa_pkcs1.pem");
     const RSA_PUBLIC: &str = include_str!("keys_for_tests/rsa.pub.pem");

@@ -1,7 +1,7 @@
-//! Loads the signing and verifying keys of JWTs from the files in `--auth-token`.
+//! Loads the JWT signing and verification keys from the files named in `--auth-token`.
 //!
-//! Invariants: a private key alone verifies too; a public key alone only verifies; two keys that do
-//! not match are rejected. No error reveals a key's content.
+//! Invariants: a private key alone can both sign and verify; a public key alone can only verify;
+//! two keys that do not match are rejected. No error reveals a key's content.
 
 use credentials::Certificate;
 use credentials::pem::{self, PemError};
@@ -11,13 +11,13 @@ use crate::config::AuthTokenError;
 
 /// The signing and verifying keys.
 pub(super) struct JwtKeys {
-    /// `None`: tokens are made elsewhere.
+    /// The signing key, or `None` if this member can only verify tokens.
     pub(super) signing: Option<Signer>,
     pub(super) verifying: Verifier,
 }
 
 impl JwtKeys {
-    /// Reads the content of the two files, either of which may be missing.
+    /// Parses the contents of the public and private key files, either of which may be absent.
     pub(super) fn read(
         method: Method,
         public: Option<&[u8]>,
@@ -39,7 +39,8 @@ impl JwtKeys {
     }
 }
 
-/// Compat: the errors are those of the library that etcd reads keys with.
+/// Parses a private key or an HMAC secret. Compat: the error messages are those of the JWT library
+/// that etcd uses.
 fn read_private(method: Method, file: &[u8]) -> Result<Signer, AuthTokenError> {
     if let Some(signer) = Signer::from_secret(method, file) {
         return Ok(signer);

@@ -1,7 +1,6 @@
 //! Tokens, which identify a client after it has logged in with its password.
 //!
-//! Invariant: no token is written into a log line.
-//! Must not know: passwords, and what users may do.
+//! Invariant: tokens are never logged. Must not know: passwords or permissions.
 
 mod jwt;
 mod keys;
@@ -14,20 +13,21 @@ use crate::config::{AuthTokenError, AuthTokenOptions};
 pub(crate) use jwt::JwtTokens;
 pub(crate) use simple::SimpleTokens;
 
-/// What `--auth-token` chose.
+/// The token provider selected by `--auth-token`.
 pub(crate) enum TokenKind {
-    /// Random words that all members remember.
+    /// Random tokens that every member keeps in memory.
     Simple,
-    /// Signed statements that no member remembers.
+    /// Signed tokens, which members verify without storing them.
     Jwt(Box<JwtTokens>),
-    /// Compat: an empty `--auth-token`: passwords are of no use, certificates are.
+    /// Compat: with an empty `--auth-token`, password login is disabled and only certificates
+    /// identify users.
     None,
 }
 
 impl TokenKind {
-    /// Reads the keys that the options name.
+    /// Creates the token provider and loads the keys named in the options.
     ///
-    /// *Errors*: etcd's texts, which name no file's content.
+    /// *Errors*: etcd's messages, which never include a file's content.
     pub(crate) fn open(options: &AuthTokenOptions) -> Result<Self, AuthTokenError> {
         Ok(match options {
             AuthTokenOptions::Simple => TokenKind::Simple,
@@ -41,6 +41,6 @@ impl TokenKind {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct TokenClaims {
     pub(crate) username: Arc<str>,
-    /// The auth revision at which the token was given.
+    /// The auth revision at which the token was issued.
     pub(crate) auth_revision: u64,
 }

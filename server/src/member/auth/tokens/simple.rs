@@ -1,10 +1,10 @@
-//! Simple tokens: sixteen random letters, a dot, and the index of the log entry that gave them.
+//! Simple tokens: sixteen random letters, a dot, and the index of the log entry that issued the
+//! token.
 //!
-//! Invariants: every member remembers a token from the moment it applied that entry, and never
-//! stores it, so a restarted member forgets and its clients authenticate again (as with etcd); a
-//! token ends when it was not used for its time, when its user is deleted or gets another password,
-//! and when authentication is switched off.
-//! Must not know: who may do what.
+//! Invariants: every member keeps a token in memory once it has applied that entry and never
+//! persists it, so after a restart its clients authenticate again (as with etcd); a token expires
+//! when it is unused for its TTL, when its user is deleted or changes password, and when
+//! authentication is disabled. Must not know: permissions.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -17,16 +17,17 @@ use store::{AppliedBatch, AuthEffect, Response};
 
 use crate::clock::Clock;
 
-/// *Source*: etcd.
+/// The number of random letters in a token. *Source*: etcd.
 const LETTERS: usize = 16;
 const ALPHABET: &[u8; 52] = b"abcdefghijklmnopqrstuvwxyzABCDEFGHIJKLMNOPQRSTUVWXYZ";
 
-/// Ended tokens are swept when there are more than this, and twice what the last sweep left.
+/// The minimum table size at which expired tokens are swept. A sweep also waits until the table has
+/// doubled since the last sweep.
 const SWEEP_MIN: usize = 1024;
 
 struct TokenRecord {
     username: Arc<str>,
-    /// Milliseconds on the member's clock.
+    /// The token's expiry time, in milliseconds on the member's clock.
     until_ms: AtomicU64,
 }
 
@@ -36,7 +37,7 @@ struct Table {
     sweep_above: usize,
 }
 
-/// The tokens that this member remembers.
+/// The simple tokens that this member holds in memory.
 pub(crate) struct SimpleTokens {
     ttl: Duration,
     clock: Arc<dyn Clock>,
@@ -44,26 +45,26 @@ pub(crate) struct SimpleTokens {
 }
 
 impl SimpleTokens {
-    /// None yet; each lives for `ttl` after its last use.
+    /// Creates an empty token table. Each token expires `ttl` after its last use.
     pub(crate) fn new(ttl: Duration, clock: Arc<dyn Clock>) -> Self {
         let table = Table { by_token: HashMap::new(), sweep_above: SWEEP_MIN };
         SimpleTokens { ttl, clock, table: RwLock::new(table) }
     }
 
-    /// The letters of a token to be, drawn from the system's source.
+    /// Generates the random letters of a new token from the system's secure random source.
     pub(crate) fn draw_prefix() -> String {
         let mut source = crate::random::secrets();
         (0..LETTERS).map(|_| char::from(ALPHABET[source.random_range(0..ALPHABET.len())])).collect()
     }
 
-    /// The log index in a token; `None` if it is not a simple token.
+    /// Returns the log index in a token, or `None` if it is not a simple token.
     pub(crate) fn index_of(token: &str) -> Option<u64> {
         let (_, index) = token.split_once('.')?;
-        // Compat: Go's ParseUint takes no sign.
+        // Compat: Go's `ParseUint` does not accept a sign.
         if index.starts_with('+') { None } else { index.parse().ok() }
     }
 
-    /// Whose token this is; using it gives it its full time again.
+    /// Returns the user that owns the token, and resets the token's TTL.
     pub(crate) fn user_of(&self, token: &str) -> Option<Arc<str>> {
         let now_ms = self.now_ms();
         let table = self.table.read();
@@ -75,7 +76,8 @@ impl SimpleTokens {
         Some(Arc::clone(&known.username))
     }
 
-    /// Takes over what an applied batch did to tokens; whether users may have changed.
+    /// Updates the token table from an applied batch. Returns whether users or permissions may have
+    /// changed.
     pub(crate) fn applied(&self, batch: &AppliedBatch) -> bool {
         let mut any = false;
         for outcome in &batch.outcomes {
@@ -87,7 +89,7 @@ impl SimpleTokens {
         any
     }
 
-    /// Ends all tokens; clients authenticate again.
+    /// Invalidates all tokens, so that clients must authenticate again.
     pub(crate) fn forget_all(&self) {
         self.table.write().by_token.clear();
     }

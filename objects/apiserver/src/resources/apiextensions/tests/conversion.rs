@@ -1,4 +1,4 @@
-//! A definition whose versions a webhook converts: `size` of v1 is `count` of v2.
+//! Tests of a CRD with a conversion webhook, which converts `size` in v1 to `count` in v2.
 
 use std::sync::atomic::Ordering;
 
@@ -13,9 +13,9 @@ use crate::registry::ListOptions;
 
 const V1: &str = "example.com/v1/tabs";
 const V2: &str = "example.com/v2/tabs";
-/// The webhook renames an object of this size.
+/// The size that makes the test webhook rename an object.
 const RENAMED: i64 = 4;
-/// It never answers for an object of this size.
+/// The size that makes the test webhook never respond.
 const HANGS: i64 = 5;
 
 fn answer(_target: &str, body: Bytes) -> Reply {
@@ -29,7 +29,7 @@ fn answer(_target: &str, body: Bytes) -> Reply {
             Some(HANGS) => return Reply::Hang,
             _ => {}
         }
-        // The server prunes the one that the version does not have.
+        // Set both fields. The server prunes the field that the target version does not have.
         (object["size"], object["count"]) = (size.into(), size.into());
         object["apiVersion"] = wanted.clone();
     }

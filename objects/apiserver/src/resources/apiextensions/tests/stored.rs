@@ -1,11 +1,11 @@
-//! Definitions and custom objects that another server stored.
+//! Tests of CRDs and custom objects that were stored by a different API server.
 
 use super::*;
 
 const TABS: &str = "example.com/v1/tabs";
 const NAME: &str = "tabs.example.com";
 
-/// Starts a server on a store that has a definition with this spec, and one object of it.
+/// Starts a server on a store that contains a CRD with the given spec and one custom object.
 async fn started_on(api_version: &str, mut spec: Value, tab: Value) -> (Arc<dyn Storage>, Server) {
     let storage: Arc<dyn Storage> = Arc::new(MemoryStorage::new());
     (spec["group"], spec["scope"]) = ("example.com".into(), "Namespaced".into());
@@ -40,7 +40,8 @@ async fn a_definition_stored_as_v1beta1_validates_and_keeps_its_objects() {
         "subresources": {"status": {}},
         "validation": validation(json!({"type": "integer", "maximum": 5}))});
     let (storage, server) = started_on("v1beta1", spec, json!({"size": 3})).await;
-    // The first server wrote the definition's status, so this one reads what Engram wrote.
+    // The first server rewrote the CRD when it set the status, so the second server reads the CRD
+    // as Engram stores it.
     for server in [server, Server::on(&storage).await] {
         let labelled = server.merge(&format!("{TABS} a"), label()).await.expect("patched");
         assert_eq!(labelled["spec"], json!({"size": 3}));
@@ -57,7 +58,8 @@ async fn nothing_is_pruned_without_a_schema_or_with_preserve_unknown_fields() {
     for (api_version, spec) in [
         ("v1beta1", json!({"version": "v1"})),
         ("v1beta1", json!({"version": "v1", "validation": validation(json!({}))})),
-        // An earlier release left this when it wrote the status of a v1beta1 definition.
+        // An earlier Engram release left the CRD in this form when it wrote the status of a v1beta1
+        // CRD.
         ("v1", without_schema),
     ] {
         let (_, server) = started_on(api_version, spec, tab.clone()).await;

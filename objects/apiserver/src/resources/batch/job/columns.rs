@@ -1,4 +1,4 @@
-//! How jobs are shown as a table.
+//! The table columns of Jobs.
 
 use jiff::Timestamp;
 use schema::Value;

@@ -1,4 +1,4 @@
-//! Job: pods of one template until enough of them have succeeded.
+//! Job: runs pods from one template until enough of them have succeeded.
 
 mod columns;
 pub(super) mod policies;
@@ -22,7 +22,7 @@ use crate::validation::checks;
 use crate::validation::edit::{self, fill, make, set};
 use crate::validation::metadata::NameRule;
 
-/// What the server knows of Job.
+/// The definition of the Job kind.
 pub(crate) const KIND: Kind = Kind {
     hooks: Hooks {
         name: NameRule::Subdomain,
@@ -61,7 +61,8 @@ const NAME_LABELS: [&str; 2] = ["job-name", "batch.kubernetes.io/job-name"];
 
 fn default(object: &mut Value) {
     pod::default_template(object, "spec.template");
-    // A new job gets its labels later, together with those that identify its pods.
+    // A new Job gets its default labels later, in `prepare_create`, together with the labels that
+    // identify its pods.
     if !edit::text(object, "metadata.uid").is_empty() {
         labels_of_pods(object);
     }
@@ -81,7 +82,7 @@ fn default(object: &mut Value) {
     policies::default(spec);
 }
 
-/// A job without labels of its own has those of its pods.
+/// Copies the pod template's labels to a Job that has no labels of its own.
 fn labels_of_pods(object: &mut Value) {
     let labels = object.pointer(POD_LABELS).cloned();
     if let (Some(labels), Some(metadata)) = (labels, make(object, "metadata"))
@@ -109,7 +110,7 @@ fn prepare_create(object: &mut Value) {
     if let Some(labels) = make(spec, "selector").and_then(|it| make(it, "matchLabels")) {
         fill(labels, UID_LABELS[1], uid);
     }
-    // Compat: not those of a name that no label can have.
+    // Compat: the labels are not copied if the Job's name is not a valid label value.
     if formats::label_value(&name).is_empty() {
         labels_of_pods(object);
     }
@@ -180,7 +181,7 @@ fn name_leaves_room(object: &At, errors: &mut FieldErrors) {
     }
 }
 
-/// The spec of a job, or of the jobs that a CronJob makes; without its selector.
+/// Validates the spec of a Job or of a CronJob's job template, except for the selector.
 pub(super) fn validate_spec(spec: &At, errors: &mut FieldErrors) {
     for field in [
         "parallelism",
@@ -233,7 +234,7 @@ fn completion_mode(spec: &At, errors: &mut FieldErrors) {
     checks::optional_one_of(&mode, errors, &["NonIndexed", "Indexed"]);
     let (parallelism, failed) = (spec.at("parallelism"), spec.at("maxFailedIndexes"));
     if mode.text() != "Indexed" {
-        // Compat: not said beside a mode that is not known.
+        // Compat: these errors are not reported if the completion mode is unknown.
         let is_plain = matches!(mode.text(), "" | "NonIndexed");
         for field in ["backoffLimitPerIndex", "maxFailedIndexes"] {
             if is_plain && spec.has(field) {
@@ -300,7 +301,8 @@ fn update(new: &At, old: &At, errors: &mut FieldErrors) {
     name_leaves_room(new, errors);
 }
 
-/// An indexed job may grow and shrink, when it is as wide as it is long.
+/// Validates a change of `completions`. Only an indexed Job may change the field, and only if the
+/// new value equals `parallelism`.
 fn completions(spec: &At, was: &At, errors: &mut FieldErrors) {
     let (new, old) = (spec.at("completions"), was.at("completions"));
     if new.value == old.value {
@@ -316,8 +318,8 @@ fn completions(spec: &At, was: &At, errors: &mut FieldErrors) {
     }
 }
 
-/// The template is immutable, except for scheduling and resources while the job is suspended and
-/// has no pods.
+/// Validates that the pod template is unchanged. Scheduling fields and resources may change while
+/// the Job is suspended and has no active pods.
 fn template(spec: &At, was: &At, old: &At, errors: &mut FieldErrors) {
     let (new, before) = (spec.at("template"), was.at("template"));
     let is_free = was.at("suspend").flag()
@@ -348,7 +350,8 @@ fn template(spec: &At, was: &At, old: &At, errors: &mut FieldErrors) {
     }
 }
 
-/// Of the affinities, only that to nodes may change.
+/// Copies the new node affinity into the allowed pod spec. Node affinity is the only affinity that
+/// may change.
 fn node_affinity(allowed: &mut Value, new: &Value) {
     let wanted = new.get("affinity").cloned().unwrap_or_default();
     if let Some(own) = make(allowed, "affinity") {
@@ -366,7 +369,8 @@ const FIELDS: FieldLabels = FieldLabels {
 };
 
 fn selectable_fields(object: &Value) -> Fields {
-    // Compat: the field is called `successful`, what it reads is `succeeded`.
+    // Compat: the selectable field is named `status.successful`, but its value comes from
+    // `status.succeeded`.
     let succeeded = scalar(object, "status.succeeded");
     vec![("status.successful", if succeeded.is_empty() { "0".to_owned() } else { succeeded })]
 }

@@ -13,14 +13,14 @@ use crate::validation::edit::{each, fill_zero};
 
 const RULES_MAX: usize = 20;
 
-/// Fills the defaults of the policies in the specification of a Job.
+/// Sets the defaults of the policies in a Job's spec.
 pub(crate) fn default(spec: &mut Value) {
     each(spec, "podFailurePolicy.rules", |rule| {
         each(rule, "onPodConditions", |pattern| fill_zero(pattern, "status", "True"));
     });
 }
 
-/// `podFailurePolicy`, if there is one.
+/// Validates `podFailurePolicy`, if it is set.
 pub(super) fn failure(spec: &At, errors: &mut FieldErrors) {
     let rules = spec.at("podFailurePolicy.rules");
     if rules.len() > RULES_MAX {
@@ -108,7 +108,7 @@ fn pod_conditions(patterns: &At, errors: &mut FieldErrors) {
     }
 }
 
-/// `successPolicy`, if there is one.
+/// Validates `successPolicy`, if it is set.
 pub(super) fn success(spec: &At, errors: &mut FieldErrors) {
     let policy = spec.at("successPolicy");
     if !policy.is_set() {
@@ -162,7 +162,7 @@ fn success_rule(rule: &At, completions: i64, errors: &mut FieldErrors) {
     }
 }
 
-/// Compat: shown are the names in Go.
+/// Formats a success policy for an error message. Compat: the output uses Go's field names.
 fn shown(policy: &At) -> String {
     let rules: Vec<String> = policy
         .at("rules")

@@ -9,7 +9,7 @@ use crate::status::{BadValue, FieldErrors};
 use crate::validation::at::At;
 use crate::validation::checks;
 
-/// A job's status in place of another.
+/// Validates an update of a Job's status.
 pub(super) fn validate(new: &At, old: &At, errors: &mut FieldErrors) {
     let change = StatusChange { status: new.at("status"), was: old.at("status") };
     for field in ["active", "succeeded", "failed", "ready", "terminating"] {
@@ -25,7 +25,7 @@ pub(super) fn validate(new: &At, old: &At, errors: &mut FieldErrors) {
     change.not_taken_back(new, errors);
 }
 
-/// Pods that have ended and are not counted yet, each once.
+/// Validates `uncountedTerminatedPods`: each pod UID must be non-empty and appear only once.
 fn uncounted(pods: &At, errors: &mut FieldErrors) {
     let mut seen = HashSet::new();
     for list in ["succeeded", "failed"] {
@@ -44,7 +44,7 @@ struct StatusChange<'p, 'v> {
     was: At<'p, 'v>,
 }
 
-/// Whether the condition is there and true.
+/// Returns whether the status has the given condition with the value `True`.
 pub(crate) fn holds(status: &At, condition: &str) -> bool {
     status
         .at("conditions")
@@ -61,7 +61,7 @@ impl StatusChange<'_, '_> {
         holds(&self.status, condition)
     }
 
-    /// Whether one of the conditions or fields has changed.
+    /// Returns whether any of the named conditions or fields has changed.
     fn of(&self, names: &[&'static str]) -> bool {
         names.iter().any(|name| {
             let is_condition = name.starts_with(char::is_uppercase);
@@ -81,8 +81,8 @@ impl StatusChange<'_, '_> {
         self.status.at("conditions").invalid_as(errors, BadValue::Omitted, words);
     }
 
-    /// Checks conditions that conflict with `Complete`, its time, and those that must precede an
-    /// end.
+    /// Validates the conditions that conflict with `Complete`, the completion time, and the
+    /// conditions that must precede `Complete` or `Failed`.
     fn completed(&self, errors: &mut FieldErrors) {
         let (complete, failed) = (self.is("Complete"), self.is("Failed"));
         let (start, end) = (self.status.at("startTime"), self.status.at("completionTime"));
@@ -102,7 +102,8 @@ impl StatusChange<'_, '_> {
         if timed && !end.is_set() && complete {
             end.required(errors, "completionTime is required for Complete jobs");
         }
-        // Times in UTC with second resolution: their texts have their order.
+        // The timestamps are in UTC with second resolution, so comparing the strings compares the
+        // times.
         let backwards = start.is_set() && end.is_set() && end.text() < start.text();
         if backwards && self.of(&["startTime", "completionTime"]) {
             end.invalid(errors, "must be equal to or after `startTime`");
@@ -165,7 +166,7 @@ impl StatusChange<'_, '_> {
         }
     }
 
-    /// No index has both succeeded and failed.
+    /// Validates that no index is listed as both completed and failed.
     fn overlap(&self, job: &At, errors: &mut FieldErrors) {
         let (done, failed) = (self.status.at("completedIndexes"), self.status.at("failedIndexes"));
         let total = job.at("spec.completions");
@@ -176,7 +177,7 @@ impl StatusChange<'_, '_> {
         let ranges = |list: &At| index_ranges(list.text(), total.int()).unwrap_or_default();
         let (done, lost) = (ranges(&done), ranges(&failed));
         let shared = done.iter().find_map(|(first, last)| {
-            // The ranges ascend.
+            // The ranges are sorted in ascending order, so a binary search is possible.
             let (from, _) = lost.get(lost.partition_point(|(_, to)| to < first))?;
             (from <= last).then(|| first.max(from))
         });
@@ -216,7 +217,8 @@ impl StatusChange<'_, '_> {
         }
     }
 
-    /// Ends stay, counts only grow, times that were set stay.
+    /// Validates that terminal conditions are not removed, counters do not decrease, and timestamps
+    /// do not change once set.
     fn not_taken_back(&self, job: &At, errors: &mut FieldErrors) {
         for kind in ["Failed", "Complete", "FailureTarget"] {
             if holds(&self.was, kind) && !self.is(kind) {
@@ -265,7 +267,8 @@ pub(super) enum InvalidIndexes {
     Order { previous: i64, current: i64 },
 }
 
-/// First and last of each range in a list of indexes below `total`, as `1,3-5,7`, ever greater.
+/// Parses a list of strictly increasing indexes below `total`, such as `1,3-5,7`, into the first
+/// and last index of each range.
 pub(super) fn index_ranges(text: &str, total: i64) -> Result<Vec<(i64, i64)>, InvalidIndexes> {
     let number = |part: &str| {
         let number: i64 = part.parse().map_err(|_| InvalidIndexes::NotANumber(part.to_owned()))?;

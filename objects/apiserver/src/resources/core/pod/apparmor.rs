@@ -1,8 +1,8 @@
-//! AppArmor profiles: in the fields of a pod and its containers, and in the annotations that older
-//! manifests have instead.
+//! AppArmor profiles, both in the fields of a pod and its containers and in the annotations that
+//! older manifests use instead.
 //!
-//! Invariant: nodes read the fields alone, so a new pod's fields say what its annotations say.
-//! *Source*: the version skew rules of KEP-24, as kube-apiserver 1.37 follows them.
+//! Invariant: nodes read only the fields, so the annotations of a new pod are copied into its
+//! fields. *Source*: the version skew rules of KEP-24, as kube-apiserver 1.37 follows them.
 
 use std::cell::LazyCell;
 
@@ -13,17 +13,19 @@ use crate::status::FieldErrors;
 use crate::validation::at::At;
 use crate::validation::edit;
 
-/// The annotation of a container's profile begins with this and ends with its name.
+/// The prefix of the annotation for a container's AppArmor profile. The container's name follows
+/// the prefix.
 const PREFIX: &str = "container.apparmor.security.beta.kubernetes.io/";
 
 const LISTS: [&str; 3] = ["initContainers", "containers", "ephemeralContainers"];
 
 const FIELD: &str = "securityContext.appArmorProfile";
 
-/// *Units*: bytes.
+/// The maximum length of a localhost profile name. *Units*: bytes.
 const PATH_BYTES_MAX: usize = 4095;
 
-/// The field equivalent to an annotation; `None` if the annotation is invalid.
+/// Converts an AppArmor annotation to the equivalent field value. Returns `None` if the annotation
+/// is invalid.
 fn field_of(annotation: &str) -> Option<Value> {
     let file = match annotation {
         "unconfined" => return Some(json!({"type": "Unconfined"})),
@@ -34,7 +36,8 @@ fn field_of(annotation: &str) -> Option<Value> {
     can_be.then(|| json!({"type": "Localhost", "localhostProfile": file}))
 }
 
-/// Writes the profiles of a new pod's annotations into the fields that say nothing.
+/// Copies the profiles from a new pod's AppArmor annotations into the container fields that are
+/// unset.
 pub(super) fn follow_annotations(pod: &mut Value) {
     let annotations = pod["metadata"]["annotations"].clone();
     let is_one = |key: &String| key.starts_with(PREFIX);
@@ -59,7 +62,8 @@ fn is_windows(pod: &Value) -> bool {
     edit::text(pod, "spec.os.name") == "windows"
 }
 
-/// Warnings of annotations that stand alone, in a pod or in a template.
+/// Returns warnings for the AppArmor annotations of a pod or template that have no corresponding
+/// field.
 pub(super) fn warnings(pod: &At) -> Vec<String> {
     let mut warnings = Vec::new();
     let annotations = pod.at("metadata.annotations");
@@ -79,7 +83,7 @@ pub(super) fn warnings(pod: &At) -> Vec<String> {
     warnings
 }
 
-/// Checks a profile in its field.
+/// Validates an `appArmorProfile` field.
 pub(super) fn profile(profile: &At, errors: &mut FieldErrors) {
     if !profile.is_set() {
         return;
@@ -103,7 +107,7 @@ pub(super) fn profile(profile: &At, errors: &mut FieldErrors) {
     }
 }
 
-/// Checks annotations: each names a container of the spec, and a profile.
+/// Validates AppArmor annotations: each must name a container of the spec and a valid profile.
 pub(super) fn annotations(annotations: &At, spec: &At, errors: &mut FieldErrors) {
     let containers = LazyCell::new(|| LISTS.map(|list| spec.at(list).texts_of("name")));
     for (key, value) in annotations.entries() {
@@ -119,7 +123,7 @@ pub(super) fn annotations(annotations: &At, spec: &At, errors: &mut FieldErrors)
     }
 }
 
-/// Checks that a new pod's annotations and fields say the same.
+/// Validates that the AppArmor annotations and fields of a new pod match.
 pub(super) fn agree(annotations: &At, spec: &At, errors: &mut FieldErrors) {
     if spec.text_of("os.name") == "windows" {
         return;
@@ -145,7 +149,8 @@ pub(super) fn agree(annotations: &At, spec: &At, errors: &mut FieldErrors) {
     }
 }
 
-/// Checks what an update of a pod does to annotations that are read at its creation alone.
+/// Validates that an update does not add, change or remove the AppArmor or mirror pod annotations,
+/// which are read only when the pod is created.
 pub(super) fn stay(new: &At, old: &At, errors: &mut FieldErrors) {
     let fixed = |key: &str| match key {
         "kubernetes.io/config.mirror" => Some("mirror pod annotation"),

@@ -1,6 +1,6 @@
-//! Binding: a pod is put on a node.
+//! The `pods/binding` subresource, which assigns a pod to a node.
 //!
-//! Invariant: a pod is bound once.
+//! Invariant: a pod can be bound only once.
 
 use schema::Value;
 use serde_json::json;
@@ -14,7 +14,7 @@ use crate::registry::update::{UpdatePart, UpdateSpec, check_uid};
 use crate::registry::{prepare, strict};
 use crate::status::{FieldErrors, FieldPath, Status, success};
 
-/// The pod that a binding to the collection is of.
+/// Returns the target pod of a Binding that was posted to the `bindings` collection.
 pub(crate) fn bound_pod(
     registry: &Registry,
     target: &Target,
@@ -29,7 +29,7 @@ pub(crate) fn bound_pod(
     })
 }
 
-/// Puts a pod on a node.
+/// Binds a pod to a node.
 pub(crate) async fn bind(
     registry: &Registry,
     creation: Creation<'_>,
@@ -75,7 +75,7 @@ fn check_binding(binding: &Value) -> Result<(), Status> {
     }
     match errors.aggregate() {
         None => Ok(()),
-        // Compat: the real one answers the bare texts.
+        // Compat: kube-apiserver returns only the error text, not an `Invalid` status.
         Some(text) => Err(Status::unknown(text)),
     }
 }

@@ -1,7 +1,8 @@
-//! How pods are shown: the status column sums up phase, conditions and containers.
+//! The table columns of pods. The status column summarizes the phase, the conditions and the
+//! container states.
 //!
-//! Order: init containers are looked at first, up to the one that holds the others up; containers
-//! only when they are done; deletion overrides it all.
+//! Order: init containers are examined first, up to the first that blocks the rest. Regular
+//! containers count only after initialization has finished. A pending deletion overrides both.
 
 use std::collections::HashSet;
 
@@ -52,7 +53,8 @@ pub(crate) const COLUMNS: Printer = Printer {
     ])
 };
 
-/// Rows of pods that are over say so; kubectl does not show it.
+/// Returns the `Completed` row condition for a pod that has succeeded or failed. kubectl does not
+/// display this condition.
 fn completed(pod: &Value) -> Option<Value> {
     let phase = text(pod, "status.phase");
     let message = match phase {
@@ -72,7 +74,7 @@ fn readiness_gates(pod: &Value) -> String {
     format!("{open}/{}", gates.len())
 }
 
-/// What three columns say together.
+/// The values of the Ready, Status and Restarts columns, which are computed together.
 struct Summary {
     ready: usize,
     total: usize,
@@ -127,7 +129,7 @@ fn reason_of_deletion(pod: &Value) -> Option<String> {
     (!over).then(|| "Terminating".to_owned())
 }
 
-/// How often, and when last.
+/// The number of container restarts, and the time of the last restart.
 #[derive(Default)]
 struct Restarts {
     count: i64,
@@ -159,7 +161,7 @@ fn is_restartable(container: &Value) -> bool {
     text(container, "restartPolicy") == "Always"
 }
 
-/// Init containers up to the first that is not done.
+/// A summary of the init containers, up to the first that has not finished.
 #[derive(Default)]
 struct InitContainers {
     ready: usize,
@@ -207,7 +209,7 @@ fn held_up_by(status: &Value, index: usize, of: usize) -> String {
     }
 }
 
-/// Why a container ended: its reason, or the signal, or the exit code.
+/// Returns why a container terminated: its reason, or else the signal, or else the exit code.
 fn ended(terminated: &Value) -> String {
     match (text(terminated, "reason"), integer(terminated, "signal")) {
         ("", 0) => format!("ExitCode:{}", integer(terminated, "exitCode")),
@@ -216,7 +218,8 @@ fn ended(terminated: &Value) -> String {
     }
 }
 
-/// The containers, from the last to the first: the first has the last word.
+/// A summary of the regular containers. They are visited from last to first, so the first
+/// container's reason wins.
 #[derive(Default)]
 struct Containers {
     ready: usize,
@@ -248,7 +251,8 @@ impl Containers {
         sum
     }
 
-    /// A pod is not completed while one container still runs, nor when one failed.
+    /// Returns the status to display. A pod is not shown as `Completed` while a container is still
+    /// running or if a container failed.
     fn reason(self, pod: &Value, before: String) -> String {
         let reason = self.reason.unwrap_or(before);
         if reason != "Completed" {

@@ -1,4 +1,4 @@
-//! Containers: regular ones, those that run before, and those that are added later to look inside.
+//! Validation of regular, init and ephemeral containers.
 
 use std::collections::HashSet;
 
@@ -10,7 +10,7 @@ use crate::status::FieldErrors;
 use crate::validation::at::At;
 use crate::validation::checks;
 
-/// The containers that make the pod; there is at least one.
+/// Validates the regular containers of a pod. There must be at least one.
 pub(super) fn regular(list: &At, context: &PodContext, errors: &mut FieldErrors) {
     if list.is_empty() {
         return list.required(errors, "");
@@ -29,7 +29,8 @@ pub(super) fn regular(list: &At, context: &PodContext, errors: &mut FieldErrors)
     host_port_conflicts(list.items(), errors);
 }
 
-/// The containers that run before the regular ones, or beside them (`restartPolicy: Always`).
+/// Validates init containers, which run before the regular containers or alongside them as sidecars
+/// (`restartPolicy: Always`).
 pub(super) fn init(list: &At, regular: &At, context: &PodContext, errors: &mut FieldErrors) {
     const SIDECARS_ONLY: &str = "may not be set for init containers without restartPolicy=Always";
     let mut names: HashSet<&str> = regular.items().map(|it| it.text_of("name")).collect();
@@ -56,7 +57,7 @@ pub(super) fn init(list: &At, regular: &At, context: &PodContext, errors: &mut F
     }
 }
 
-/// The containers that are added to a running pod.
+/// Validates ephemeral containers, which are added to a running pod.
 pub(super) fn ephemeral(spec: &At, context: &PodContext, errors: &mut FieldErrors) {
     const NOT_HERE: &str = "cannot be set for an Ephemeral Container";
     const FORBIDDEN: [&str; 9] = [
@@ -101,7 +102,8 @@ pub(super) fn ephemeral(spec: &At, context: &PodContext, errors: &mut FieldError
     }
 }
 
-/// Only of pods, for templates have always been let through.
+/// Rejects whitespace around an image name. This applies only to pods, because Kubernetes has
+/// always accepted such names in templates.
 pub(super) fn no_space_around_image(container: &At, errors: &mut FieldErrors) {
     let image = container.at("image");
     if image.text().trim() != image.text() {
@@ -191,7 +193,8 @@ fn restart_policy(container: &At, before: bool, errors: &mut FieldErrors) {
     }
 }
 
-/// What happens when a container ends with certain codes.
+/// Validates a restart rule, which sets the action to take when a container exits with certain
+/// codes.
 fn restart_rule(rule: &At, errors: &mut FieldErrors) {
     const CODES_MAX: usize = 255;
     checks::one_of(&rule.at("action"), errors, &["Restart", "RestartAllContainers"]);
@@ -213,7 +216,7 @@ fn resize_policy(list: &At, context: &PodContext, errors: &mut FieldErrors) {
         if !seen.insert(resource) {
             policy.duplicate_as(errors, resource);
         }
-        // Compat: what is not supported is said of the list.
+        // Compat: unsupported values are reported at the path of the list, not of the element.
         let resource = list.with(policy.at("resourceName").value);
         checks::required_one_of(&resource, errors, &["cpu", "memory"]);
         let restart = list.with(policy.at("restartPolicy").value);

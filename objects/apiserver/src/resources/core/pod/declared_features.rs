@@ -1,5 +1,5 @@
-//! The admission plugin NodeDeclaredFeatureValidator: a bound pod is changed only in ways of which
-//! its node says that it knows them.
+//! The NodeDeclaredFeatureValidator admission plugin: an update of a bound pod may use only
+//! features that the pod's node declares.
 
 use schema::Value;
 
@@ -10,7 +10,7 @@ use crate::status::{Status, quoted};
 const POD_LEVEL: &str = "InPlacePodLevelResourcesVerticalScaling";
 const INIT_CONTAINERS: &str = "InPlacePodVerticalScalingInitContainers";
 
-/// Refuses a change that the pod's node does not know. *Errors*: 403.
+/// Rejects an update that needs a feature that the pod's node does not declare. *Errors*: 403.
 pub(super) async fn check(
     registry: &Registry,
     row: &ServedResource,
@@ -44,7 +44,7 @@ pub(super) async fn check(
     Err(refuse(&why))
 }
 
-/// What a node must know for a change of a pod, in the order of names.
+/// Returns the node features that a change of a pod's spec requires, sorted by name.
 fn needed(new: &Value, old: &Value) -> Vec<&'static str> {
     let mut needed = Vec::new();
     if new["resources"] != old["resources"] {

@@ -1,7 +1,8 @@
 //! Defaults for pods and pod templates.
 //!
-//! *Source*: Kubernetes 1.37 `core/v1`, as observed from kube-apiserver. A template gets less than
-//! a pod: what only [`pod`] fills would change the hash of every template that is stored.
+//! *Source*: Kubernetes 1.37 `core/v1`, as observed from kube-apiserver. A template gets fewer
+//! defaults than a pod, because the defaults that only [`pod`] sets would change the hash of every
+//! stored template.
 
 use schema::Value;
 use serde_json::json;
@@ -10,7 +11,7 @@ use super::image_name;
 use crate::resources::core::amounts;
 use crate::validation::edit::{each, fill, fill_zero, find, is_zero, make, set, text, with};
 
-/// Fills a pod.
+/// Sets the defaults of a pod.
 pub(crate) fn pod(object: &mut Value) {
     with(object, "status", status);
     let Some(spec) = make(object, "spec") else { return };
@@ -34,7 +35,7 @@ pub(crate) fn pod(object: &mut Value) {
     pod_spec(spec);
 }
 
-/// Fills the spec of a pod template, and of a pod.
+/// Sets the defaults that the specs of pods and pod templates share.
 pub(crate) fn pod_spec(spec: &mut Value) {
     let account = match text(spec, "serviceAccountName") {
         "" => text(spec, "serviceAccount").to_owned(),
@@ -57,7 +58,7 @@ pub(crate) fn pod_spec(spec: &mut Value) {
     amounts::round_up_requirements(spec);
 }
 
-/// Fills a template that stands at a field of a spec.
+/// Sets the defaults of the pod template at the dot-separated path `fields`.
 pub(crate) fn template(object: &mut Value, fields: &'static str) {
     if let Some(template) = find(object, fields)
         && let Some(spec) = make(template, "spec")
@@ -105,8 +106,8 @@ fn field_reference(reference: &mut Value) {
     fill_zero(reference, "apiVersion", "v1");
 }
 
-/// `Always` for what may move (the tag `latest`, written or meant), `IfNotPresent` for the rest and
-/// for an invalid image reference.
+/// Returns the default image pull policy: `Always` if the tag is `latest`, explicitly or
+/// implicitly, and `IfNotPresent` for other images and for an invalid image reference.
 fn pull_policy(image: &str) -> &'static str {
     match image_name::tag(image) {
         Some("latest") => "Always",
@@ -139,7 +140,7 @@ fn volume(volume: &mut Value) {
     network_volume(volume);
 }
 
-/// Sources that few use: disks and shares of one vendor each.
+/// Sets the defaults of rarely used, vendor-specific network volume sources.
 fn network_volume(volume: &mut Value) {
     with(volume, "iscsi", |iscsi| fill_zero(iscsi, "iscsiInterface", "default"));
     with(volume, "rbd", |rbd| {
@@ -159,7 +160,7 @@ fn network_volume(volume: &mut Value) {
     });
 }
 
-/// What a container may use at most, it asks for, where it asks for nothing else.
+/// Defaults each missing resource request of a container to the corresponding limit.
 fn requests_from_limits(container: &mut Value) {
     let Some(limits) = find(container, "resources.limits").cloned() else { return };
     let Some(resources) = find(container, "resources") else { return };

@@ -1,4 +1,4 @@
-//! Environment variables of a container, and where their values come from.
+//! Validation of a container's environment variables and of the sources of their values.
 
 use values::formats;
 
@@ -7,7 +7,7 @@ use crate::status::FieldErrors;
 use crate::validation::at::At;
 use crate::validation::checks;
 
-/// The fields of a pod that a variable can show.
+/// The pod fields that the downward API can expose in an environment variable.
 const SHOWN_IN_ENVIRONMENT: [&str; 9] = [
     "metadata.name",
     "metadata.namespace",
@@ -20,7 +20,7 @@ const SHOWN_IN_ENVIRONMENT: [&str; 9] = [
     "status.podIPs",
 ];
 
-/// The fields of a pod that a file can show.
+/// The pod fields that the downward API can expose in a volume file.
 const SHOWN_IN_FILES: [&str; 5] = [
     "metadata.annotations",
     "metadata.labels",
@@ -29,7 +29,7 @@ const SHOWN_IN_FILES: [&str; 5] = [
     "metadata.uid",
 ];
 
-/// Fields that have a name here but are not shown everywhere.
+/// The pod fields that are valid field labels but that the downward API does not expose.
 const KNOWN_ONLY: [&str; 3] = ["spec.restartPolicy", "spec.schedulerName", "status.phase"];
 
 const SHOWN_RESOURCES: [&str; 6] = [
@@ -41,7 +41,7 @@ const SHOWN_RESOURCES: [&str; 6] = [
     "requests.memory",
 ];
 
-/// Variables that are named one by one.
+/// Validates a container's `env` list.
 pub(super) fn variables(list: &At, errors: &mut FieldErrors) {
     for variable in list.items() {
         checks::required_format(&variable.at("name"), errors, formats::environment_name);
@@ -93,7 +93,8 @@ fn value_from(from: &At, has_value: bool, errors: &mut FieldErrors) {
     }
 }
 
-/// The files that variables are read from lie in volumes that the pod has for itself.
+/// Validates that each `fileKeyRef` of an environment variable refers to an `emptyDir` volume of
+/// the pod.
 pub(super) fn files_of(spec: &At, errors: &mut FieldErrors) {
     let volumes = spec.at("volumes");
     let volumes = volumes.by_name();
@@ -117,7 +118,7 @@ pub(super) fn files_of(spec: &At, errors: &mut FieldErrors) {
     }
 }
 
-/// All keys of a ConfigMap or Secret as variables.
+/// Validates `envFrom`, which imports all keys of a ConfigMap or Secret as environment variables.
 pub(super) fn sources(list: &At, errors: &mut FieldErrors) {
     for source in list.items() {
         checks::optional_format(&source.at("prefix"), errors, formats::environment_name);
@@ -140,7 +141,7 @@ pub(super) fn sources(list: &At, errors: &mut FieldErrors) {
     }
 }
 
-/// A field of the pod, shown in a variable or in a file.
+/// Validates a `fieldRef`, which exposes a pod field in an environment variable or a volume file.
 pub(crate) fn field_reference(at: &At, in_file: bool, errors: &mut FieldErrors) {
     let (version, field) = (at.at("apiVersion"), at.at("fieldPath"));
     if !checks::required(&version, errors) || !checks::required(&field, errors) {
@@ -181,7 +182,8 @@ pub(crate) fn field_reference(at: &At, in_file: bool, errors: &mut FieldErrors) 
     checks::one_of(&field, errors, shown);
 }
 
-/// An amount of a container's resources, shown in a variable or in a file.
+/// Validates a `resourceFieldRef`, which exposes a container's resource request or limit in an
+/// environment variable or a volume file.
 pub(crate) fn resource_reference(at: &At, in_file: bool, errors: &mut FieldErrors) {
     let (container, resource) = (at.at("containerName"), at.at("resource"));
     if in_file && container.is_empty() {
@@ -217,6 +219,6 @@ fn divisor(at: &At, errors: &mut FieldErrors) {
     } else {
         words.to_owned()
     };
-    // Compat: shown is the resource, not the divisor.
+    // Compat: the error reports the resource name as the invalid value, not the divisor.
     divisor.invalid_as(errors, at.text_of("resource"), words);
 }

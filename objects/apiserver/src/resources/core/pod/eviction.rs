@@ -1,7 +1,7 @@
-//! The eviction of pods: a deletion that asks the budget which guards the pod.
+//! Pod eviction: a deletion that must be allowed by the pod's PodDisruptionBudget.
 //!
-//! Invariant: an eviction that a budget does not allow deletes nothing, and one that is allowed is
-//! counted in the budget before the pod goes.
+//! Invariant: an eviction that the budget does not allow deletes nothing, and an allowed eviction
+//! is counted in the budget before the pod is deleted.
 
 use schema::Value;
 use serde_json::{Map, json};
@@ -17,22 +17,24 @@ use crate::registry::update::{UpdatePart, UpdateSpec};
 use crate::selector::LabelSelector;
 use crate::status::{FieldErrors, FieldPath, Reason, Status, success};
 
-/// How many evictions a budget may have on the way.
+/// The maximum number of pending evictions in a budget's `disruptedPods`.
 const DISRUPTED_PODS_MAX: usize = 2000;
 const BUDGET_CAUSE: &str = "DisruptionBudget";
-/// How often an eviction is judged because the pod changed meanwhile.
+/// The maximum number of eviction attempts when the pod keeps changing concurrently.
 const ATTEMPTS_MAX: usize = 20;
 
-/// For how long a pod may be evicted.
+/// How long the permission to evict a pod remains valid.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum EvictionPermit {
-    /// Whatever becomes of it: it is over, or counted in its budget.
+    /// The pod may be evicted even if it changes, because it has finished, is already being
+    /// deleted, has no budget, or has been counted in its budget.
     Final,
-    /// As long as it does not change: it would count if it became ready.
+    /// The pod may be evicted only while it is unchanged, because it would count against its budget
+    /// if it became ready.
     AsItIs,
 }
 
-/// Deletes a pod if its budget allows.
+/// Deletes a pod if its disruption budget allows the eviction.
 pub(super) async fn evict(
     registry: &Registry,
     creation: Creation<'_>,
@@ -56,7 +58,8 @@ pub(super) async fn evict(
         let Some(pod) = pod else {
             return Err(Status::not_found(row.group(), row.plural(), &target.name));
         };
-        // Order: an eviction that is meant for another pod takes nothing from the budget.
+        // Order: check the preconditions first, so that an eviction meant for a different pod does
+        // not use up the budget.
         check_preconditions(row, &delete, &pod)?;
         let permit = request.permit(&pod.value).await?;
         let mut delete = delete.clone();
@@ -75,17 +78,17 @@ pub(super) async fn evict(
     }
 }
 
-/// An eviction that a client requests.
+/// An eviction request that is being processed.
 struct Eviction<'a> {
     registry: &'a Registry,
     context: &'a RequestContext,
-    /// The pod's subresource.
+    /// The `eviction` subresource of the pod.
     target: &'a Target,
     dry_run: bool,
 }
 
 impl Eviction<'_> {
-    /// Whether a pod may be evicted now.
+    /// Decides whether a pod may be evicted, and counts the eviction in its budget if necessary.
     async fn permit(&self, pod: &Value) -> Result<EvictionPermit, Status> {
         match pod["status"]["phase"].as_str().unwrap_or_default() {
             _ if object::is_deleting(pod) => Ok(EvictionPermit::Final),
@@ -100,13 +103,14 @@ impl Eviction<'_> {
         if !self.dry_run {
             self.mark_disrupted(self.target, &mut delete).await?;
         }
-        // Admission has passed the eviction and is not repeated for the deletion.
+        // The eviction has already passed admission, so admission does not run again for the
+        // deletion.
         let context = RequestContext { is_admitted: true, ..self.context.clone() };
         self.registry.delete_object(&context, &whole, &delete).await.map(drop)
     }
 
-    /// Writes into the pod that it is evicted. A resourceVersion that the deletion insists on is
-    /// checked here and is that of this write from then on.
+    /// Sets the `DisruptionTarget` condition on the pod. A resourceVersion precondition of the
+    /// deletion is checked here, and is then replaced with the resourceVersion of this write.
     async fn mark_disrupted(
         &self,
         target: &Target,
@@ -140,7 +144,8 @@ impl Eviction<'_> {
         Ok(())
     }
 
-    /// Counts an eviction in the budget that guards the pod, if one does and the pod is ready.
+    /// Counts the eviction in the disruption budget that covers the pod, if there is such a budget
+    /// and the pod counts against it.
     async fn take_from_budget(&self, pod: &Value) -> Result<EvictionPermit, Status> {
         let registry = self.registry;
         let Some(row) = registry.resource("policy", "v1", "poddisruptionbudgets") else {
@@ -156,7 +161,8 @@ impl Eviction<'_> {
         let mut guarding = Vec::new();
         for item in &listed.items {
             let budget: Value = serde_json::from_slice(&item.json()).map_err(Status::internal)?;
-            // Compat: an absent selector selects nothing here, an empty one everything.
+            // Compat: a budget without a selector matches no pods, and a budget with an empty
+            // selector matches all pods.
             let selector = LabelSelector::from_object(&budget["spec"]["selector"]);
             if selector.is_ok_and(|selector| selector.matches(&pod["metadata"]["labels"])) {
                 guarding.push(item.name().to_owned());
@@ -194,7 +200,7 @@ impl Eviction<'_> {
     }
 }
 
-/// How the client wants the pod deleted.
+/// Parses the `deleteOptions` of an Eviction.
 fn delete_options(name: &str, said: &Value) -> Result<DeleteOptions, Status> {
     if said.is_null() {
         return Ok(DeleteOptions::default());
@@ -215,7 +221,8 @@ fn is_ready(pod: &Value) -> bool {
     conditions.into_iter().any(|c| c["type"] == "Ready" && c["status"] == "True")
 }
 
-/// The budget with one more eviction; `None` if the pod does not count in it.
+/// Returns the budget updated for one more eviction, or `None` if the pod does not count against
+/// the budget.
 fn count_eviction(budget: &Value, pod: &Value, now: &str) -> Result<Option<Value>, Status> {
     let status = &budget["status"];
     let number = |field: &str| status[field].as_i64().unwrap_or(0);
@@ -257,7 +264,7 @@ fn count_eviction(budget: &Value, pod: &Value, now: &str) -> Result<Option<Value
     Ok(Some(counted))
 }
 
-/// Why a budget allows no disruption.
+/// Returns the message that explains why a budget allows no disruptions.
 fn why_none(name: &str, status: &Value) -> String {
     let number = |field: &str| status[field].as_i64().unwrap_or(0);
     let (healthy, desired) = (number("currentHealthy"), number("desiredHealthy"));
@@ -271,7 +278,7 @@ fn why_none(name: &str, status: &Value) -> String {
     let said = said.map(|c| (c["reason"].as_str(), c["message"].as_str().unwrap_or_default()));
     let refuses = format!("The disruption budget {name} does not allow evicting pods currently");
     match said {
-        // Order: after a failure the numbers are old.
+        // Order: check for a failed sync first, because the budget's counts are stale in that case.
         Some((Some("SyncFailed"), why)) => format!("{refuses} because it failed sync: {why}"),
         _ if healthy <= desired => format!(
             "The disruption budget {name} needs {desired} healthy pods and has {healthy} currently"

@@ -1,6 +1,8 @@
-//! Updates of a pod that has scheduling gates: its choice of nodes may narrow, but never widen.
+//! Validates updates of a pod that has scheduling gates: the set of nodes that the pod can run on
+//! may shrink, but never grow.
 //!
-//! Admission may have confined the pod to some nodes at its creation, as a RuntimeClass does.
+//! Admission may have confined the pod to certain nodes when it was created, for example through a
+//! RuntimeClass.
 
 use schema::Value;
 
@@ -11,14 +13,14 @@ use crate::validation::edit;
 const TERMS: &str =
     "affinity.nodeAffinity.requiredDuringSchedulingIgnoredDuringExecution.nodeSelectorTerms";
 
-/// Rejects a new spec that removes or changes a requirement on nodes.
+/// Rejects a new spec that removes or changes a node selector entry or a node affinity requirement.
 pub(super) fn validate(spec: &At, old: &At, errors: &mut FieldErrors) {
     let selector = spec.at("nodeSelector");
     if old.at("nodeSelector").entries().any(|(key, was)| selector.key(key).value != was.value) {
         let message = "only additions to spec.nodeSelector are allowed (no mutations or deletions)";
         selector.invalid_as(errors, selector.value, message);
     }
-    // Terms are alternatives, so a further term would allow further nodes.
+    // Node selector terms are ORed, so an additional term would allow additional nodes.
     let (terms, before) = (spec.at(TERMS), old.at(TERMS));
     if !before.is_empty() && terms.len() != before.len() {
         let message = "no additions/deletions to non-empty NodeSelectorTerms list are allowed";
@@ -31,7 +33,8 @@ pub(super) fn validate(spec: &At, old: &At, errors: &mut FieldErrors) {
     }
 }
 
-/// Whether a term only appends requirements. An empty term matches no node, so it must stay empty.
+/// Returns whether a term differs from the old term only by appended requirements. An empty term
+/// matches no node, so it must stay empty.
 fn narrows(term: &Value, old: &Value) -> bool {
     fn requirements(term: &Value) -> [&[Value]; 2] {
         ["matchExpressions", "matchFields"]

@@ -1,26 +1,26 @@
-//! Names of images: `[DOMAIN/]PATH[:TAG][@DIGEST]`.
+//! Parsing of image references: `[DOMAIN/]PATH[:TAG][@DIGEST]`.
 //!
-//! *Source*: the grammar of the distribution project, which nodes follow as well.
+//! *Source*: the reference grammar of the distribution project, which nodes also follow.
 
-/// *Units*: bytes.
+/// The maximum length of an image's path. *Units*: bytes.
 const NAME_MAX: usize = 255;
 const TAG_MAX: usize = 128;
 
-/// The tag of an image: `latest` without tag and digest; `None` for an invalid name or a digest
-/// alone.
+/// Returns the tag of an image, which is `latest` if it has neither a tag nor a digest. Returns
+/// `None` for an invalid reference or a reference with only a digest.
 pub(super) fn tag(image: &str) -> Option<&str> {
     let (named, digest) = match image.split_once('@') {
         Some((named, digest)) => (named, Some(digest)),
         None => (image, None),
     };
-    // A colon before the last slash is a port's.
+    // A colon before the last slash introduces a port, not a tag.
     let path_begins = named.rfind('/').map_or(0, |slash| slash + 1);
     let (name, tag) = match named[path_begins..].find(':') {
         Some(colon) => (&named[..path_begins + colon], Some(&named[path_begins + colon + 1..])),
         None => (named, None),
     };
     let is_good = is_name(name) && tag.is_none_or(is_tag) && digest.is_none_or(is_digest);
-    // Images are also called by their digest alone, but not here.
+    // A bare 64-digit hex string is an image ID, which is not a valid reference here.
     let is_identifier = image.len() == 64 && image.bytes().all(|byte| byte.is_ascii_hexdigit());
     match (is_good && !is_identifier, tag, digest) {
         (true, None, None) => Some("latest"),
@@ -37,7 +37,8 @@ fn is_name(name: &str) -> bool {
     path.len() <= NAME_MAX && domain.is_none_or(is_domain) && path.split('/').all(is_path_component)
 }
 
-/// Whether the first part names a server and no folder.
+/// Returns whether the first component of an image name is a registry host rather than part of the
+/// path.
 fn is_meant_as_domain(first: &str) -> bool {
     let is_upper = |byte: u8| byte.is_ascii_uppercase();
     first.contains(['.', ':']) || first == "localhost" || first.bytes().any(is_upper)
@@ -64,7 +65,8 @@ fn is_domain(domain: &str) -> bool {
     is_host && port.is_none_or(is_number)
 }
 
-/// Lowercase letters and digits, between which stand one `.`, one or two `_`, or any `-`.
+/// Returns whether a path component consists of lowercase letters and digits, separated by one `.`,
+/// one or two `_`, or any number of `-`.
 fn is_path_component(component: &str) -> bool {
     let is_word = |byte: char| byte.is_ascii_lowercase() || byte.is_ascii_digit();
     let is_separator =
@@ -103,7 +105,8 @@ mod tests {
             ("localhost:5000/a/b", Some("latest")),
             ("[::1]:5000/a:b", Some("b")),
             ("us-docker.pkg.dev/p/a__b/c---d:latest", Some("latest")),
-            // An uppercase first part is taken for a server, as is one with a dot.
+            // A first component with uppercase letters is treated as a registry host, like a
+            // component with a dot.
             ("REGION/image:latest", Some("latest")),
             (&*format!("a:b@sha256:{hash}"), Some("b")),
             (&*format!("a@sha256:{hash}"), None),

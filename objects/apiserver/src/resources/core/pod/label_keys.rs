@@ -10,11 +10,12 @@ use serde_json::json;
 
 use crate::validation::edit;
 
-/// Bounds the growth of a pod: a key of a few bytes adds a label's whole value. A longer value is
-/// invalid, and so is its pod.
+/// The maximum length of a label value that is merged into a selector. The limit bounds the pod's
+/// growth, because a short key copies a whole label value. A longer value is invalid, so validation
+/// rejects that pod anyway.
 const VALUE_BYTES_MAX: usize = 63;
 
-/// Adds a requirement to each selector for each of its keys that is a label of the pod.
+/// Adds a requirement to each label selector for every listed key that is one of the pod's labels.
 pub(super) fn merge(pod: &mut Value) {
     let labels = pod["metadata"]["labels"].clone();
     let merge = |term: &mut Value| merge_term(term, &labels);

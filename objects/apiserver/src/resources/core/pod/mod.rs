@@ -1,6 +1,6 @@
 //! Pod: containers that run together on one node.
 //!
-//! Templates of other kinds share its defaults, warnings and checks.
+//! The pod templates of other kinds share the defaults, warnings and validation in this module.
 
 mod apparmor;
 pub(crate) mod binding;
@@ -56,7 +56,7 @@ pub(crate) use warnings::{
     template as template_warnings,
 };
 
-/// What the server knows of Pod.
+/// The definition of the Pod kind.
 pub(crate) const KIND: Kind = Kind {
     hooks: Hooks {
         name: NameRule::Subdomain,
@@ -183,7 +183,7 @@ impl Behaviour for Pods {
     }
 }
 
-/// A pod as a whole, except for its metadata.
+/// Validates a complete pod, except for its generic object metadata.
 fn whole(pod: &At, errors: &mut FieldErrors) {
     let spec = pod.at("spec");
     apparmor::annotations(&pod.at("metadata.annotations"), &spec, errors);
@@ -226,10 +226,10 @@ fn create(pod: &At, errors: &mut FieldErrors) {
     apparmor::agree(&annotations, &spec, errors);
 }
 
-/// A template of pods.
+/// Validates a pod template.
 pub(crate) fn validate_template(template: &At, errors: &mut FieldErrors) {
     let metadata = template.at("metadata");
-    // Compat: the paths leave `metadata` out.
+    // Compat: the field paths in these errors omit `metadata`.
     checks::labels(&template.reported_as("labels").with(metadata.at("labels").value), errors);
     let annotations = metadata.at("annotations").value;
     let shown = template.reported_as("annotations");
@@ -245,8 +245,8 @@ pub(crate) fn validate_template(template: &At, errors: &mut FieldErrors) {
     }
 }
 
-/// What DefaultTolerationSeconds adds, on create and on every update: five minutes on a node that
-/// is not there.
+/// Implements the DefaultTolerationSeconds admission plugin: on create and on every update, adds
+/// tolerations that let a pod stay on a not-ready or unreachable node for five minutes.
 fn tolerate_lost_nodes(spec: &mut Value) {
     for key in ["node.kubernetes.io/not-ready", "node.kubernetes.io/unreachable"] {
         let covered = |toleration: &Value| {
@@ -297,7 +297,7 @@ fn prepare_status(new: &mut Value, old: &Value) {
     {
         edit::take_from(status, was, "qosClass");
     }
-    // Compat: a client that does not know these fields must not clear them.
+    // Compat: a client that does not know these status fields must not clear them.
     for field in ["resourceClaimStatuses", "extendedResourceClaimStatus"] {
         if let (Some(status), Some(was)) = (make(new, "status"), old.get("status"))
             && status[field].is_null()
@@ -307,8 +307,9 @@ fn prepare_status(new: &mut Value, old: &Value) {
     }
 }
 
-/// The class of service: nothing asked is `BestEffort`; cpu and memory limited in every container,
-/// with requests equal to the limits, is `Guaranteed`; the rest is `Burstable`.
+/// Returns the pod's QoS class. It is `BestEffort` without any CPU or memory requests or limits,
+/// `Guaranteed` if every container has CPU and memory limits that equal its requests, and
+/// `Burstable` otherwise.
 fn qos_class(pod: &Value) -> &'static str {
     let lists = ["containers", "initContainers"].map(|list| pod["spec"].get(list));
     let containers = lists.into_iter().flatten().filter_map(Value::as_array).flatten();
@@ -377,7 +378,7 @@ fn selectable_fields(object: &Value) -> Fields {
     let list = object["status"]["podIPs"].as_array().into_iter().flatten();
     let addresses: Vec<&str> = list.filter_map(|entry| entry["ip"].as_str()).collect();
     fields.push(("status.podIPs", addresses.join(",")));
-    // Compat: the first of the addresses counts where there are several.
+    // Compat: if the pod has several IP addresses, `status.podIP` selects on the first.
     if let Some((_, address)) = fields.iter_mut().find(|(path, _)| *path == "status.podIP")
         && let Some(first) = addresses.first()
     {

@@ -1,4 +1,4 @@
-//! Where the volumes of a pod stand in a container: as folders and as devices.
+//! Validation of a container's volume mounts and volume devices.
 
 use std::collections::HashSet;
 
@@ -8,7 +8,7 @@ use crate::status::FieldErrors;
 use crate::validation::at::At;
 use crate::validation::checks;
 
-/// All mounts and devices of a container.
+/// Validates all volume mounts and volume devices of a container.
 pub(super) fn of_container(container: &At, context: &PodContext, errors: &mut FieldErrors) {
     folders(container, context, errors);
     devices(container, context, errors);
@@ -38,7 +38,8 @@ fn folders(container: &At, context: &PodContext, errors: &mut FieldErrors) {
         if device_paths.contains(point.text()) {
             point.invalid(errors, "must not already exist as a path in volumeDevices");
         }
-        // Compat: what follows is said of the list, not of the mount.
+        // Compat: most of the following errors are reported at the path of the list, not of the
+        // individual mount.
         let (part, expression) = (mount.at("subPath"), mount.at("subPathExpr"));
         if !part.is_empty() {
             volumes::relative_path(&list.reported_as("subPath").with(part.value), errors);
@@ -66,7 +67,7 @@ fn propagation(list: &At, mount: &At, container: &At, errors: &mut FieldErrors) 
     }
 }
 
-/// Whether mounts below this one are read-only too.
+/// Validates `recursiveReadOnly`, which controls whether mounts below this mount are read-only too.
 fn read_only_below(list: &At, mount: &At, errors: &mut FieldErrors) {
     let place = list.reported_as("recursiveReadOnly");
     let mode = place.with(mount.at("recursiveReadOnly").value);

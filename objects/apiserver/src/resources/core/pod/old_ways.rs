@@ -7,7 +7,8 @@ use crate::validation::at::At;
 
 const NO_POD: &str = "a null labelSelector results in matching no pod";
 
-/// Volume sources that have been or will be removed: field, field shown, what is said.
+/// The volume sources that have been or will be removed. Each entry has the field name, the field
+/// name as the warning spells it, and the warning text.
 pub(crate) const GONE_SOURCES: [(&str, &str, &str); 9] = [
     (
         "photonPersistentDisk",
@@ -24,7 +25,7 @@ pub(crate) const GONE_SOURCES: [(&str, &str, &str); 9] = [
     ("rbd", "rbd", "deprecated in v1.28, non-functional in v1.31+"),
 ];
 
-/// Annotations that were replaced by fields.
+/// The pod annotations that were replaced by fields, each with its warning text.
 const REPLACED: [(&str, &str); 3] = [
     (
         "scheduler.alpha.kubernetes.io/critical-pod",
@@ -41,10 +42,10 @@ const REPLACED: [(&str, &str); 3] = [
 ];
 
 const SECCOMP_POD: &str = "seccomp.security.alpha.kubernetes.io/pod";
-/// A container's name follows.
+/// The prefix of a container's seccomp annotation. The container's name follows the prefix.
 const SECCOMP_CONTAINER: &str = "container.seccomp.security.alpha.kubernetes.io/";
 
-/// Annotations of a pod that are no longer read.
+/// Adds warnings for pod annotations that have no effect in current Kubernetes.
 pub(super) fn annotations(annotations: &At, warnings: &mut Vec<String>) {
     for (name, words) in REPLACED {
         let annotation = annotations.key(name);
@@ -54,12 +55,12 @@ pub(super) fn annotations(annotations: &At, warnings: &mut Vec<String>) {
     }
 }
 
-/// The annotation of a seccomp profile, where the pod has none in its field.
+/// Adds a warning if a pod has the seccomp annotation but no `seccompProfile` field.
 pub(super) fn seccomp_of_pod(pod: &At, warnings: &mut Vec<String>) {
     seccomp(pod, SECCOMP_POD, &pod.at("spec"), warnings);
 }
 
-/// The same for a container of the pod.
+/// Adds a warning if a container has a seccomp annotation but no `seccompProfile` field.
 pub(super) fn seccomp_of_container(pod: &At, container: &At, warnings: &mut Vec<String>) {
     let name = format!("{SECCOMP_CONTAINER}{}", container.text_of("name"));
     seccomp(pod, &name, container, warnings);
@@ -74,7 +75,7 @@ fn seccomp(pod: &At, name: &str, owner: &At, warnings: &mut Vec<String>) {
     }
 }
 
-/// Labels that nodes no longer have, and values that no label can have, in a pod's node affinity.
+/// Adds warnings for deprecated node labels and invalid label values in a pod's node affinity.
 pub(super) fn node_affinity(spec: &At, warnings: &mut Vec<String>) {
     let affinity = spec.at("affinity.nodeAffinity");
     let required = "requiredDuringSchedulingIgnoredDuringExecution.nodeSelectorTerms";
@@ -86,7 +87,8 @@ pub(super) fn node_affinity(spec: &At, warnings: &mut Vec<String>) {
     }
 }
 
-/// The same in one term.
+/// Adds warnings for deprecated node labels, and optionally for invalid label values, in one node
+/// selector term.
 pub(crate) fn node_term(term: &At, checks_values: bool, warnings: &mut Vec<String>) {
     for expression in term.at("matchExpressions").items() {
         let key = expression.at("key");
@@ -101,7 +103,7 @@ pub(crate) fn node_term(term: &At, checks_values: bool, warnings: &mut Vec<Strin
     }
 }
 
-/// Terms of a pod's affinity to others that fit none.
+/// Adds warnings for pod affinity and anti-affinity terms that match no pod.
 pub(super) fn pod_affinity(spec: &At, warnings: &mut Vec<String>) {
     for side in ["affinity.podAffinity", "affinity.podAntiAffinity"] {
         let affinity = spec.at(side);
@@ -114,7 +116,8 @@ pub(super) fn pod_affinity(spec: &At, warnings: &mut Vec<String>) {
     }
 }
 
-/// A term or constraint without a selector.
+/// Adds a warning if an affinity term or spread constraint has no label selector, and therefore
+/// matches no pod.
 pub(super) fn fits_nobody(term: &At, warnings: &mut Vec<String>) {
     let selector = term.at("labelSelector");
     if !selector.is_set() {

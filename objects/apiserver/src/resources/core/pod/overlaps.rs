@@ -1,16 +1,17 @@
-//! Warnings of files in one volume that take each other's place.
+//! Warnings about files with overlapping paths in one volume.
 
 use std::rc::Rc;
 
 use crate::validation::at::At;
 
-/// The most overlapping pairs that are collected in one volume.
+/// The maximum number of overlapping pairs that are collected for one volume.
 const PAIRS_MAX: usize = 1 << 16;
 
-/// The most text of these warnings for one pod, in bytes: more than a response can hold.
+/// The maximum total size of these warnings for one pod, in bytes. It is more than a response can
+/// carry.
 const TEXT_BYTES_MAX: usize = 64 << 10;
 
-/// A file, and where its content comes from.
+/// A file in a volume, and a description of the source of its content.
 struct File {
     path: String,
     source: Rc<str>,
@@ -28,17 +29,19 @@ impl File {
         }
     }
 
-    /// Whether the other path is the same one, or a folder that holds this file.
+    /// Returns whether the other path equals this file's path or is a directory that contains the
+    /// file.
     fn is_in(&self, other: &Self) -> bool {
         let rest = self.path.strip_prefix(&other.path);
         rest.is_some_and(|rest| rest.is_empty() || rest.starts_with('/'))
     }
 }
 
-/// Returns the indexes of overlapping files in ascending order, the later file of each pair first.
+/// Returns the index pairs of overlapping files in ascending order. In each pair, the later file
+/// comes first.
 fn overlapping_pairs(files: &[File]) -> Vec<(usize, usize)> {
     let mut order: Vec<usize> = (0..files.len()).filter(|at| !files[*at].path.is_empty()).collect();
-    // In this order, all the files in a folder directly follow the folder.
+    // Sorting by path components puts all files in a directory right after that directory.
     order.sort_by(|one, other| files[*one].path.split('/').cmp(files[*other].path.split('/')));
     let (mut pairs, mut folders) = (Vec::new(), Vec::<usize>::new());
     for at in order {
@@ -53,7 +56,8 @@ fn overlapping_pairs(files: &[File]) -> Vec<(usize, usize)> {
     pairs
 }
 
-/// Looks at each volume that is made of files.
+/// Adds warnings for overlapping paths in each ConfigMap, Secret, downward API and projected
+/// volume.
 pub(super) fn warnings(volumes: &At, warnings: &mut Vec<String>) {
     let mut text_bytes = 0;
     for volume in volumes.items() {
@@ -96,7 +100,7 @@ fn items(source: &At, shown: &str) -> Vec<File> {
     files.items().map(|item| File::of(item.text_of("path"), Rc::clone(&shown))).collect()
 }
 
-/// The files of one source of a projected volume.
+/// Returns the files of one source of a projected volume.
 fn projected(source: &At) -> Vec<File> {
     for (field, kind) in [("configMap", "ConfigMap"), ("secret", "Secret")] {
         let inner = source.at(field);

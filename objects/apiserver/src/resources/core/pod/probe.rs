@@ -1,4 +1,4 @@
-//! Probes and lifecycle events of a container: what is run or asked, and how often.
+//! Validation of a container's probes and lifecycle hooks: their handlers and their timing.
 
 use values::formats;
 
@@ -7,7 +7,7 @@ use crate::status::FieldErrors;
 use crate::validation::at::At;
 use crate::validation::checks;
 
-/// The three probes of a container.
+/// Validates the liveness, readiness and startup probes of a container.
 pub(super) fn all_of(container: &At, context: &PodContext, errors: &mut FieldErrors) {
     for name in ["livenessProbe", "readinessProbe", "startupProbe"] {
         let probe = container.at(name);
@@ -44,7 +44,7 @@ fn probe(probe: &At, context: &PodContext, errors: &mut FieldErrors) {
     }
 }
 
-/// What happens after a container starts and before it stops.
+/// Validates the `postStart` and `preStop` hooks of a container.
 pub(super) fn lifecycle(lifecycle: &At, context: &PodContext, errors: &mut FieldErrors) {
     for event in ["postStart", "preStop"] {
         let event = lifecycle.at(event);
@@ -54,7 +54,7 @@ pub(super) fn lifecycle(lifecycle: &At, context: &PodContext, errors: &mut Field
     }
 }
 
-/// What is run or asked: one thing.
+/// Validates the handler of a probe or lifecycle hook, which must specify exactly one action.
 fn handler(at: &At, context: &PodContext, errors: &mut FieldErrors) {
     let mut given = false;
     let at = at.of_any_type();

@@ -1,4 +1,4 @@
-//! The subresource `pods/resize`: it changes the CPU and memory of containers, and nothing else.
+//! The `pods/resize` subresource, which changes only the CPU and memory of containers.
 
 use std::collections::HashMap;
 
@@ -13,7 +13,7 @@ use crate::validation::at::At;
 const LISTS: [&str; 2] = ["containers", "initContainers"];
 const SIDES: [&str; 2] = ["requests", "limits"];
 
-/// Takes everything from the old pod except the resources of its containers.
+/// Restores everything from the old pod except the resources and resize policies of its containers.
 pub(super) fn keep_all_but_resources(new: &mut Value, old: &Value) {
     let mut made = old.clone();
     for field in ["resourceVersion", "managedFields"] {
@@ -79,7 +79,7 @@ fn reject_removals(resources: &At, old: &At, errors: &mut FieldErrors) {
     }
 }
 
-/// Returns the claims and amounts that a resize cannot change.
+/// Returns the resource claims and quantities that a resize cannot change.
 fn fixed_resources<'v>(resources: &At<'_, 'v>) -> (&'v Value, [FixedAmounts<'v>; 2]) {
     let resources = resources.value;
     let amounts = SIDES.map(|side| {

@@ -1,4 +1,5 @@
-//! The admission plugin PodResizeValidator: a running pod does not grow beyond its node.
+//! The PodResizeValidator admission plugin: a running pod may not be resized beyond the allocatable
+//! resources of its node.
 
 use schema::Value;
 use values::usage::{Amounts, ResourceSide, asked_of_spec};
@@ -8,9 +9,9 @@ use crate::registry::served_resource::ServedResource;
 use crate::registry::{Registry, refusals};
 use crate::status::{Status, quoted};
 
-/// Refuses a resize that the pod's node cannot give.
+/// Rejects a resize that the pod's node cannot accommodate.
 ///
-/// *Errors*: 403, with a cause that names what is missing.
+/// *Errors*: 403, with a cause that names the problem.
 pub(super) async fn check(
     registry: &Registry,
     row: &ServedResource,
@@ -41,12 +42,13 @@ pub(super) async fn check(
     Err(refuse(&why).with_cause("NodeCapacity", "", ""))
 }
 
-/// What a pod asks for, with what it costs besides, and a node does not have.
+/// Returns a message for each resource whose request, including the pod overhead, exceeds the
+/// node's allocatable amount.
 fn missing(pod: &Value, allocatable: &Value) -> Vec<String> {
     let (mut asked, there) =
         (asked_of_spec(pod, ResourceSide::Requests), Amounts::of_json(allocatable));
     asked.add(&Amounts::of_json(&pod["spec"]["overhead"]));
-    // CPU is counted in thousandths, memory in bytes.
+    // CPU is reported in millicores, and memory in bytes.
     let amounts = [("cpu", 1), ("memory", 1000)].map(|(name, unit)| {
         let of = |all: &Amounts| all.get(name).map_or(0, |it| it.amount().thousandths());
         let [asked, there] = [of(&asked), of(&there)];

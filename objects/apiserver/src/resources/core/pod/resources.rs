@@ -1,4 +1,4 @@
-//! What containers and pods ask for and may use.
+//! Validation of the resource requests and limits of containers and pods.
 
 use std::collections::HashSet;
 
@@ -10,7 +10,7 @@ use crate::status::FieldErrors;
 use crate::validation::at::At;
 use crate::validation::checks;
 
-/// The resources of a container.
+/// Validates the resources of a container.
 pub(super) fn of_container(at: &At, claims: &HashSet<&str>, errors: &mut FieldErrors) {
     requirements(at, amounts::container_resource_name, errors);
     self::claims(at, claims, errors);
@@ -43,7 +43,7 @@ fn claims(at: &At, claims: &HashSet<&str>, errors: &mut FieldErrors) {
     }
 }
 
-/// The resources of a pod as a whole.
+/// Validates the pod-level resources.
 pub(super) fn of_pod(at: &At, claims: &HashSet<&str>, errors: &mut FieldErrors) {
     if !at.is_set() {
         return;
@@ -56,9 +56,10 @@ pub(super) fn of_pod(at: &At, claims: &HashSet<&str>, errors: &mut FieldErrors) 
     self::claims(at, claims, errors);
 }
 
-/// What a pod costs beside its containers.
+/// Validates the pod overhead, which is the resources that a pod uses in addition to its
+/// containers.
 pub(super) fn overhead(at: &At, errors: &mut FieldErrors) {
-    // Compat: the path says limits.
+    // Compat: errors in the overhead are reported under `limits`.
     let place = at.reported_as("limits");
     for (name, amount) in place.with(at.value).entries() {
         amounts::container_resource_name(name, &amount, errors);

@@ -1,4 +1,4 @@
-//! Where a pod may run: affinity, tolerations, spreading.
+//! Validation of a pod's scheduling constraints: affinity, tolerations and topology spread.
 
 use std::collections::HashMap;
 
@@ -9,7 +9,7 @@ use crate::status::FieldErrors;
 use crate::validation::at::At;
 use crate::validation::checks;
 
-/// What a pod wants to be near to, and what not.
+/// Validates a pod's node affinity, pod affinity and pod anti-affinity.
 pub(super) fn affinity(affinity: &At, errors: &mut FieldErrors) {
     let nodes = affinity.at("nodeAffinity");
     let required = nodes.at("requiredDuringSchedulingIgnoredDuringExecution");
@@ -41,7 +41,7 @@ fn weight(at: &At, errors: &mut FieldErrors) {
     }
 }
 
-/// Terms that select nodes; one must hold.
+/// Validates a node selector, which matches a node if any of its terms does.
 pub(crate) fn node_selector(selector: &At, errors: &mut FieldErrors) {
     let terms = selector.at("nodeSelectorTerms");
     if terms.is_empty() {
@@ -128,7 +128,7 @@ fn match_label_keys(term: &At, errors: &mut FieldErrors) {
     }
 }
 
-/// What taints a pod bears.
+/// Validates a list of tolerations.
 pub(crate) fn tolerations(list: &At, errors: &mut FieldErrors) {
     for toleration in list.items() {
         let (key, operator) = (toleration.at("key"), toleration.at("operator"));
@@ -168,7 +168,7 @@ pub(crate) fn tolerations(list: &At, errors: &mut FieldErrors) {
     }
 }
 
-/// How evenly the pods of a kind stand.
+/// Validates a pod's topology spread constraints.
 pub(super) fn topology_spread(list: &At, errors: &mut FieldErrors) {
     let pairs = list.items().map(|it| (it.text_of("topologyKey"), it.text_of("whenUnsatisfiable")));
     let last_index: HashMap<_, usize> = pairs.zip(0..).collect();

@@ -1,4 +1,4 @@
-//! Under which users and limits a pod and its containers run.
+//! Validation of the security contexts of a pod and its containers.
 
 use std::collections::HashSet;
 
@@ -16,7 +16,7 @@ fn id(at: &At, errors: &mut FieldErrors) {
     }
 }
 
-/// The context of a whole pod.
+/// Validates the security context of a pod.
 pub(super) fn of_pod(context: &At, errors: &mut FieldErrors) {
     for field in ["fsGroup", "runAsUser", "runAsGroup"] {
         id(&context.at(field), errors);
@@ -36,7 +36,7 @@ pub(super) fn of_pod(context: &At, errors: &mut FieldErrors) {
     checks::optional_one_of(&linux, errors, &["MountOption", "Recursive"]);
 }
 
-/// The context of one container.
+/// Validates the security context of a container.
 pub(super) fn of_container(context: &At, host_users: bool, errors: &mut FieldErrors) {
     if !context.is_set() {
         return;
@@ -82,7 +82,7 @@ fn seccomp(profile: &At, errors: &mut FieldErrors) {
         (true, true) => volumes::relative_path(&file, errors),
         (true, false) => file.required(errors, "must be set when seccomp type is Localhost"),
         (false, true) => {
-            // Compat: shown is the profile, by its names in Go.
+            // Compat: the error shows the whole profile, with Go's field names.
             let shown = format!("{{\"Type\":{},\"LocalhostProfile\":{}}}", kind.value, file.value);
             let words = "can only be set when seccomp type is Localhost";
             file.invalid_as(errors, BadValue::Raw(shown), words);

@@ -1,8 +1,9 @@
-//! The admission plugin ServiceAccount: every pod runs as an existing account, and gets that
-//! account's token, the cluster's CA and its own namespace where programs look for them.
+//! The ServiceAccount admission plugin. Every pod must run as an existing service account, and gets
+//! that account's token, the cluster's CA certificate and its own namespace mounted at the
+//! well-known path.
 //!
-//! Invariant: an account that is not in the cache is looked up in the storage before a pod is
-//! refused. The lookup of `default` is retried for a while, because a controller creates it after
+//! Invariant: an account that is not in the cache is looked up in storage before a pod is rejected.
+//! The lookup of `default` is retried for a while, because a controller creates that account after
 //! its namespace.
 
 use std::collections::HashSet;
@@ -17,25 +18,26 @@ use crate::registry::{object, refusals};
 use crate::resources::node_authorizer::references;
 use crate::status::{Status, quoted};
 
-/// The name by which this plugin is switched off.
+/// The name used to disable this admission plugin.
 const PLUGIN: &str = "ServiceAccount";
 const DEFAULT: &str = "default";
-/// How often, and how long in between, `default` is looked for.
+/// The number of lookups of the `default` service account, and the pause between them.
 const ATTEMPTS: u32 = 10;
 const PAUSE: Duration = Duration::from_millis(150);
-/// How the volume's name begins.
+/// The name prefix of the token volume.
 const VOLUME: &str = "kube-api-access-";
-/// Where programs look.
+/// The path at which clients in a pod expect the service account token.
 const MOUNT_PATH: &str = "/var/run/secrets/kubernetes.io/serviceaccount";
-/// What marks the copy of a pod that a node runs from a file.
+/// The annotation that marks a mirror pod, which is the API copy of a static pod that a node runs
+/// from a file.
 pub(super) const MIRROR: &str = "kubernetes.io/config.mirror";
 const ONLY_NAMED_SECRETS: &str = "kubernetes.io/enforce-mountable-secrets";
-/// The lists of containers that get the volume.
+/// The container lists in which the token volume is mounted.
 const CONTAINERS: [&str; 2] = ["initContainers", "containers"];
 
-/// Gives a new pod its account and what belongs to it.
+/// Sets a new pod's service account, and adds the account's token volume and image pull secrets.
 ///
-/// *Errors*: 403 if there is no such account, or it may not have what the pod asks for.
+/// *Errors*: 403 if the account does not exist or does not allow the Secrets that the pod uses.
 pub(super) async fn fill(
     registry: &Registry,
     row: &ServedResource,
@@ -80,9 +82,9 @@ pub(super) async fn check(
     check_secrets(&account, pod).map_err(|why| refusals::of_admission(row, pod, &why))
 }
 
-/// Rejects ephemeral containers that read a Secret which the pod's account does not allow.
+/// Rejects ephemeral containers that read a Secret that the pod's service account does not allow.
 ///
-/// *Errors*: 403 if the account is gone. Compat: 500 for such a Secret.
+/// *Errors*: 403 if the account has been deleted. Compat: 500 for a disallowed Secret.
 pub(super) async fn check_ephemeral(
     registry: &Registry,
     row: &ServedResource,
@@ -98,7 +100,7 @@ pub(super) async fn check_ephemeral(
     check_environment(&account, &pod["spec"], &["ephemeralContainers"]).map_err(Status::unknown)
 }
 
-/// Returns the account that a pod names. *Errors*: 403 if there is none.
+/// Returns the service account that a pod names. *Errors*: 403 if the account does not exist.
 async fn account_of(
     registry: &Registry,
     row: &ServedResource,
@@ -120,9 +122,10 @@ async fn account_of(
     })
 }
 
-/// Keeps what [`fill`] added where an update leaves it out, as a pod's own manifest does.
+/// Restores the fields that [`fill`] added if an update omits them, as the pod's original manifest
+/// does.
 ///
-/// Compat: Kubernetes refuses such an update. Nothing else could be meant by it: no update may
+/// Compat: Kubernetes rejects such an update. Accepting it is unambiguous, because no update may
 /// change these fields.
 pub(super) fn keep(pod: &mut Value, old: &Value) {
     if !pod["spec"].is_object() {
@@ -172,7 +175,8 @@ async fn account(
     Ok(None)
 }
 
-/// A mirror pod runs already: nothing of it may change, and nothing may need the API.
+/// Checks that a mirror pod references no service account, Secret or token. A mirror pod is already
+/// running, so it cannot be mutated and must not depend on the API.
 fn check_mirror(pod: &Value) -> Result<(), &'static str> {
     let spec = &pod["spec"];
     if !text(&spec["serviceAccountName"]).is_empty() {
@@ -191,10 +195,10 @@ fn check_mirror(pod: &Value) -> Result<(), &'static str> {
     Ok(())
 }
 
-/// Whether the pods of an account may use only the Secrets that it lists.
+/// Returns whether the pods of a service account may use only the Secrets that the account lists.
 fn limits_secrets(account: &Value) -> bool {
     let value = text(&account["metadata"]["annotations"][ONLY_NAMED_SECRETS]);
-    // Compat: what Go reads as true.
+    // Compat: these are the values that Go's `strconv.ParseBool` accepts as true.
     matches!(value, "1" | "t" | "T" | "TRUE" | "true" | "True")
 }
 
@@ -202,7 +206,7 @@ fn names_in<'v>(account: &'v Value, list: &str) -> HashSet<&'v str> {
     items(&account[list]).map(|reference| text(&reference["name"])).collect()
 }
 
-/// Rejects the first Secret of a pod that its account does not allow.
+/// Returns an error for the first Secret that a pod uses but its service account does not allow.
 fn check_secrets(account: &Value, pod: &Value) -> Result<(), String> {
     if !limits_secrets(account) {
         return Ok(());
@@ -232,7 +236,7 @@ fn check_secrets(account: &Value, pod: &Value) -> Result<(), String> {
     Ok(())
 }
 
-/// Checks `env` and `envFrom` in some lists of containers.
+/// Checks the Secrets that `env` and `envFrom` reference in the given container lists.
 fn check_environment(account: &Value, spec: &Value, lists: &[&str]) -> Result<(), String> {
     let (allowed, owner) = (names_in(account, "secrets"), object::text(account, "name"));
     for list in lists {
@@ -260,7 +264,7 @@ fn check_environment(account: &Value, spec: &Value, lists: &[&str]) -> Result<()
     Ok(())
 }
 
-/// Mounts the token in every container that has nothing else there.
+/// Mounts the token volume in every container that has no other mount at the token path.
 fn mount_token(pod: &mut Value, new_name: impl FnOnce() -> String) {
     let known = items(&pod["spec"]["volumes"]).map(|volume| text(&volume["name"]));
     let known = known.filter(|name| name.starts_with(VOLUME)).map(str::to_owned).next();
@@ -291,7 +295,8 @@ fn push(object: &mut Value, list: &str, value: Value) {
 
 fn token_volume() -> Value {
     json!({"defaultMode": 0o644, "sources": [
-        // The few seconds over an hour mark this time as a default, not a user's choice.
+        // The 7 seconds beyond an hour mark this expiration as the default rather than a user's
+        // choice.
         {"serviceAccountToken": {"expirationSeconds": 3607, "path": "token"}},
         {"configMap": {
             "name": "kube-root-ca.crt",
@@ -320,7 +325,7 @@ mod tests {
         assert_eq!(mount["name"], "kube-api-access-x");
         assert_eq!(pod["spec"]["containers"][0]["volumeMounts"], json!([other]));
         assert_eq!(pod["spec"]["volumes"].as_array().map(Vec::len), Some(1));
-        // A pod that was read and is created again has all of it.
+        // A pod that was read back and is created again already has the volume and the mounts.
         let whole = pod.clone();
         mount_token(&mut pod, || panic!("it has a volume"));
         assert_eq!(pod, whole);
@@ -335,7 +340,7 @@ mod tests {
         let mut new = manifest.clone();
         keep(&mut new, &stored);
         assert_eq!(new, stored);
-        // Without the plugin nothing was added.
+        // If the plugin was disabled at creation, there is nothing to restore.
         keep(&mut new, &manifest);
         assert_eq!(new, stored);
         let mut new = manifest.clone();

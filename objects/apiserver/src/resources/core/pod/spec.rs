@@ -1,6 +1,6 @@
-//! The spec of a pod, in a pod or in a template: what makes it valid.
+//! Validation of the spec of a pod or a pod template.
 //!
-//! The order of the checks is the order in which Kubernetes reports them.
+//! The checks run in the order in which Kubernetes reports their errors.
 
 use std::collections::{HashMap, HashSet};
 
@@ -12,18 +12,18 @@ use crate::status::{BadValue, FieldErrors};
 use crate::validation::at::At;
 use crate::validation::{checks, ip};
 
-/// What the parts of a pod need to know of each other.
+/// The pod-level information that is needed to validate the pod's containers.
 pub(super) struct PodContext<'p, 'v> {
-    /// The volumes that are in order, by name.
+    /// The pod's valid volumes, by name.
     pub(super) volumes: HashMap<&'v str, At<'p, 'v>>,
     pub(super) grace_seconds: Option<i64>,
     pub(super) host_users: bool,
-    /// Names of the resource claims of the pod.
+    /// The names of the pod's resource claims.
     pub(super) claims: HashSet<&'v str>,
     pub(super) restart_policy: &'v str,
 }
 
-/// Checks a spec. `pod_name` is that of the pod, where there is one and not a template.
+/// Validates a pod spec. `pod_name` is the name of the pod, or `None` for a template.
 pub(super) fn validate(spec: &At, pod_name: Option<&str>, errors: &mut FieldErrors) {
     let grace = spec.at("terminationGracePeriodSeconds");
     if !grace.is_set() {
@@ -110,7 +110,7 @@ fn resource_claims(list: &At, errors: &mut FieldErrors) {
     }
 }
 
-/// Compat: a claim is shown by the names in Go.
+/// Formats a resource claim for an error message. Compat: the output uses Go's field names.
 fn claim_shown(claim: &At) -> BadValue {
     let of = |field| claim.at(field).value;
     BadValue::Raw(format!(
@@ -202,7 +202,8 @@ fn host_users(spec: &At, errors: &mut FieldErrors) {
     }
 }
 
-/// The name that a pod has for itself, whatever it is called outside.
+/// Validates `hostnameOverride`, which sets the hostname that the pod sees regardless of its name
+/// in the cluster.
 fn hostname_override(spec: &At, errors: &mut FieldErrors) {
     const BYTES_MAX: usize = 64;
     let name = spec.at("hostnameOverride");

@@ -1,5 +1,5 @@
-//! The admission plugin PodTopologyLabels: a pod is labelled with the zone and region of its node,
-//! so that its programs can read them.
+//! The PodTopologyLabels admission plugin: labels a pod with the zone and region of its node, so
+//! that applications in the pod can read them.
 
 use schema::Value;
 
@@ -8,7 +8,8 @@ use crate::validation::edit::{make, set};
 
 const LABELS: [&str; 2] = ["topology.kubernetes.io/region", "topology.kubernetes.io/zone"];
 
-/// Labels a new pod, or what binds one, for a node. One that is not there yet has no labels.
+/// Copies a node's topology labels to a new pod or to a Binding. Adds nothing if the node is not
+/// known yet.
 pub(super) fn add(registry: &Registry, object: &mut Value, node: &str) {
     if node.is_empty() || !registry.runs_plugin("PodTopologyLabels") {
         return;

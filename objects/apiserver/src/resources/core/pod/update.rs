@@ -1,4 +1,5 @@
-//! What may change in a pod after it was made: images, tolerations, a deadline; little else.
+//! Validation of pod updates, which may change images, tolerations, the active deadline and little
+//! else.
 
 use std::collections::HashSet;
 
@@ -16,7 +17,7 @@ const CHANGEABLE: &str = "`spec.containers[*].image`,`spec.initContainers[*].ima
     `spec.activeDeadlineSeconds`,`spec.tolerations` (only additions to existing tolerations),\
     `spec.terminationGracePeriodSeconds` (allow it to be set to 1 if it was previously negative)";
 
-/// A pod in place of another.
+/// Validates an update of a pod.
 pub(super) fn validate(new: &At, old: &At, errors: &mut FieldErrors) {
     super::whole(new, errors);
     apparmor::stay(&new.at("metadata.annotations"), &old.at("metadata.annotations"), errors);
@@ -112,7 +113,7 @@ fn only_changeable_differs(new: &Value, old: &Value) -> bool {
     new == *old
 }
 
-/// The fields that differ, each with what it was and what it would be.
+/// Returns one line for each field that differs, with its old and its new value.
 fn difference(old: &Value, new: &Value) -> String {
     let mut lines = Vec::new();
     collect(old, new, "", &mut lines);
@@ -137,13 +138,13 @@ fn collect(old: &Value, new: &Value, path: &str, lines: &mut Vec<String>) {
     }
 }
 
-/// The status of a pod in place of another.
+/// Validates an update of a pod's status.
 pub(super) fn validate_status(new: &At, old: &At, errors: &mut FieldErrors) {
     apparmor::stay(&new.at("metadata.annotations"), &old.at("metadata.annotations"), errors);
     let (status, was) = (new.at("status"), old.at("status"));
     for condition in status.at("conditions").items() {
         let kind = condition.at("type");
-        // Compat: the path has the name in Go.
+        // Compat: the error's field path uses the Go field name `Type`.
         checks::format(
             &condition.reported_as("Type").with(kind.value),
             errors,
@@ -165,7 +166,8 @@ pub(super) fn validate_status(new: &At, old: &At, errors: &mut FieldErrors) {
     addresses(&status, errors);
 }
 
-/// The pod's node may read the claims that are named here.
+/// Validates `resourceClaimStatuses`. The pod's node is authorized to read the claims that this
+/// list names.
 fn claim_statuses(statuses: &At, claims: &At, errors: &mut FieldErrors) {
     let known: HashSet<&str> = claims.items().map(|claim| claim.text_of("name")).collect();
     let mut seen = HashSet::new();
@@ -206,7 +208,7 @@ fn addresses(status: &At, errors: &mut FieldErrors) {
     }
 }
 
-/// Takes everything from the old pod but the containers that are added to look inside.
+/// Restores everything from the old pod except its ephemeral containers.
 pub(super) fn keep_all_but_ephemeral(new: &mut Value, old: &Value) {
     let mut made = old.clone();
     for field in ["resourceVersion", "managedFields"] {
@@ -216,13 +218,14 @@ pub(super) fn keep_all_but_ephemeral(new: &mut Value, old: &Value) {
     *new = made;
 }
 
-/// Whether a pod only stands for one that a kubelet runs by itself.
+/// Returns whether a pod is a mirror pod, which only represents a static pod that a kubelet runs on
+/// its own.
 pub(super) fn is_static(pod: &At) -> bool {
     pod.at("metadata.annotations").value.get("kubernetes.io/config.mirror").is_some()
 }
 
-/// A pod in place of another by `pods/ephemeralcontainers`: containers are added, never changed or
-/// removed.
+/// Validates an update through `pods/ephemeralcontainers`: containers may be added, but never
+/// changed or removed.
 pub(super) fn validate_ephemeral(new: &At, old: &At, errors: &mut FieldErrors) {
     if is_static(old) {
         return new.forbidden(errors, "static pods do not support ephemeral containers");

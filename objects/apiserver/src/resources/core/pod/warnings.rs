@@ -1,4 +1,4 @@
-//! Warnings about valid pods.
+//! Warnings that are returned to clients for valid pods and pod templates.
 
 use std::collections::{HashMap, HashSet};
 
@@ -10,7 +10,8 @@ use crate::resources::core::{amounts, node, persistent_volume_claim};
 use crate::validation::at::At;
 use crate::validation::{edit, ip};
 
-/// Warnings for a new pod. Updates get no warnings: they are rarely made by hand.
+/// Returns the warnings for a new pod. Updates get no warnings, because they are rarely made by
+/// hand.
 pub(super) fn pod(new: &Value, old: Option<&Value>) -> Vec<String> {
     if old.is_some() {
         return Vec::new();
@@ -22,21 +23,22 @@ pub(super) fn pod(new: &Value, old: Option<&Value>) -> Vec<String> {
     warnings
 }
 
-/// Warnings of a kind that names its pods after itself.
+/// Returns the name and template warnings for a kind whose pods are named after the object.
 pub(crate) fn named_template(new: &Value, old: Option<&Value>, path: &'static str) -> Vec<String> {
     let mut warnings = if old.is_none() { pod_name(new) } else { Vec::new() };
     warnings.extend(template(new, old, path));
     warnings
 }
 
-/// The warning of a name that pods will have in theirs.
+/// Returns a warning if an object's name, which becomes part of its pods' names, is not a DNS
+/// label.
 pub(crate) fn pod_name(object: &Value) -> Vec<String> {
     const NAME: &str = "metadata.name: this is used in Pod names and hostnames, which can result \
         in surprising behavior; a DNS label is recommended: ";
     name_warning(object, NAME)
 }
 
-/// Warnings of a template, when it is new or has changed.
+/// Returns the warnings for a pod template that is new or has changed.
 pub(crate) fn template(new: &Value, old: Option<&Value>, path: &'static str) -> Vec<String> {
     let mut warnings = Vec::new();
     let root = At::root(new);
@@ -52,7 +54,7 @@ fn name_warning(object: &Value, words: &str) -> Vec<String> {
     if faults.is_empty() { Vec::new() } else { vec![format!("{words}[{}]", faults.join(" "))] }
 }
 
-/// Everything that Kubernetes warns of, in its order.
+/// Adds all warnings for a pod or a pod template, in the same order as Kubernetes.
 fn pod_or_template(pod: &At, is_template: bool, warnings: &mut Vec<String>) {
     let spec = &pod.at("spec");
     placement(spec, warnings);
@@ -140,7 +142,7 @@ fn each_container(spec: &At, mut look: impl FnMut(&At)) {
     }
 }
 
-/// Memory of which a part of a byte is asked for.
+/// Adds warnings for memory and ephemeral storage quantities that are not a whole number of bytes.
 fn parts_of_bytes(container: &At, warnings: &mut Vec<String>) {
     for name in ["memory", "ephemeral-storage"] {
         for side in ["resources.limits", "resources.requests"] {
@@ -149,7 +151,8 @@ fn parts_of_bytes(container: &At, warnings: &mut Vec<String>) {
     }
 }
 
-/// A variable that is given twice: the second hides the first, unless it is made from it.
+/// Adds a warning for each duplicate environment variable. The later definition hides the earlier
+/// one, unless its value is built from that earlier value.
 fn hidden_variables(container: &At, warnings: &mut Vec<String>) {
     let list = container.at("env");
     let mut seen = HashSet::new();
@@ -167,7 +170,7 @@ fn hidden_variables(container: &At, warnings: &mut Vec<String>) {
     }
 }
 
-/// Ports that say the same, or nearly.
+/// Adds warnings for duplicate, overlapping or ambiguous container ports.
 fn ports(spec: &At, warnings: &mut Vec<String>) {
     struct Port {
         path: String,
@@ -189,7 +192,7 @@ fn ports(spec: &At, warnings: &mut Vec<String>) {
                 host: (port.at("hostPort").int(), port.text_of("hostIP").to_owned()),
             };
             if !this.host.1.is_empty() && this.host.0 == 0 {
-                // Compat: Go's form of the port.
+                // Compat: the port is formatted as Go prints it.
                 warnings.push(format!(
                     "{}: hostIP set without hostPort: {{Name:{} HostPort:0 ContainerPort:{} \
                      Protocol:{} HostIP:{}}}",

@@ -1,4 +1,4 @@
-//! What a pod and its containers set for Windows alone.
+//! Validation of the Windows-specific options of a pod and its containers.
 
 use values::formats;
 
@@ -6,12 +6,12 @@ use crate::status::FieldErrors;
 use crate::validation::at::At;
 use crate::validation::checks;
 
-/// *Units*: bytes of a credential spec that is given in place.
+/// The maximum size of an inline GMSA credential spec. *Units*: bytes.
 const SPEC_BYTES_MAX: usize = 64 << 10;
 const DOMAIN_BYTES_MAX: usize = 256;
 const USER_BYTES_MAX: usize = 104;
 
-/// Under which account containers run.
+/// Validates `windowsOptions`, which sets the account that containers run as.
 pub(super) fn options(options: &At, errors: &mut FieldErrors) {
     let name = options.at("gmsaCredentialSpecName");
     if name.is_set() {
@@ -31,7 +31,7 @@ pub(super) fn options(options: &At, errors: &mut FieldErrors) {
     }
 }
 
-/// What is wrong with `USER` or `DOMAIN\USER`.
+/// Returns the errors in a Windows user name of the form `USER` or `DOMAIN\USER`.
 fn user_name(text: &str) -> Vec<String> {
     let one = |words: &str| vec![format!("runAsUserName {words}")];
     if text.is_empty() {
@@ -82,7 +82,8 @@ fn is_host_name(domain: &str) -> bool {
     formats::any_case_subdomain(domain).is_empty()
 }
 
-/// Containers that run as processes of their host: all of a pod or none, and on the host's network.
+/// Validates HostProcess containers: either all containers of a pod or none must be HostProcess
+/// containers, and such a pod must use the host network.
 pub(super) fn host_process(spec: &At, errors: &mut FieldErrors) {
     let of = |at: &At| at.at("securityContext.windowsOptions.hostProcess").value.as_bool();
     let pod = of(spec);

@@ -1,7 +1,8 @@
-//! Charges the bills of several writes together: each quota of their namespace is written once.
+//! Charges the bills (the quota usage) of several writes as one batch, so that each quota in their
+//! namespace is written once.
 //!
-//! Invariants: a bill is paid from all quotas that it concerns, or from none; a refusal rests on
-//! what is stored.
+//! Invariants: a bill is charged either to all quotas that apply to it or to none. A rejection is
+//! always based on the stored quota, never on a stale copy.
 
 use std::sync::Arc;
 
@@ -14,28 +15,29 @@ use crate::registry::served_resource::ServedResource;
 use crate::registry::state::{Attempt, PendingWrite};
 use crate::status::Status;
 
-/// What a bill took, by the name of the quota; or why one of them does not allow it.
+/// The amounts that a write was charged, by quota name, or the reason why a quota rejects the
+/// write.
 pub(super) type QuotaVerdict = Result<Vec<(String, Amounts)>, QuotaDenial>;
 
-/// A namespace whose quotas are charged.
+/// A namespace whose quotas are being charged.
 #[derive(Clone, Copy)]
 pub(super) struct Payer<'a> {
     pub(super) registry: &'a Registry,
-    /// The row of ResourceQuotas.
+    /// The served resource for ResourceQuotas.
     pub(super) row: &'a ServedResource,
     pub(super) namespace: &'a str,
 }
 
-/// A quota while bills are charged to it.
+/// The state of one quota while a batch of writes is charged to it.
 struct Account<'a> {
     name: String,
     writing: PendingWrite<'a>,
-    /// What these bills have taken so far.
+    /// The amounts that this batch has charged to the quota so far.
     charged: Amounts,
 }
 
 impl Account<'_> {
-    /// What is used besides these bills; `None` when the quota is gone.
+    /// Returns the quota's usage excluding this batch, or `None` if the quota has been deleted.
     fn used(&self) -> Option<Amounts> {
         let quota = self.writing.current.as_ref()?;
         let mut used = Amounts::of_json(&quota.value["status"]["used"]);
@@ -43,7 +45,8 @@ impl Account<'_> {
         Some(used)
     }
 
-    /// Sets the charge for these bills to `wanted`. *Shape*: false if another writer came first.
+    /// Sets this batch's charge on the quota to `wanted`. *Shape*: false if another writer changed
+    /// the quota first.
     async fn charge(&mut self, wanted: Amounts, dry_run: bool) -> Result<bool, Status> {
         let Some((quota, mut used)) = self.writing.current.clone().zip(self.used()) else {
             return Ok(true);
@@ -65,9 +68,10 @@ impl Account<'_> {
 }
 
 impl<'a> Payer<'a> {
-    /// Charges the bills in their order. For a dry run it only looks whether there is enough.
+    /// Charges the bills in order. For a dry run, only checks that enough quota remains.
     ///
-    /// *Errors*: the store cannot be reached. Nothing is charged then, as far as that is known.
+    /// *Errors*: the store is unreachable. Any partial charge is then refunded, as far as it is
+    /// known.
     pub(super) async fn charge(
         self,
         bills: &[Arc<Bill>],
@@ -96,7 +100,8 @@ impl<'a> Payer<'a> {
         Ok(accounts)
     }
 
-    /// Refunds a charge to a quota. If that fails, the controller's next recount corrects it.
+    /// Refunds a charge to a quota. If the refund fails, the quota controller's next recount
+    /// corrects the usage.
     pub(super) async fn refund(self, name: &str, amounts: &Amounts) {
         if amounts.is_empty() {
             return;
@@ -154,10 +159,12 @@ async fn charge(
     }
 }
 
-/// What a bill asks of each account, or which of them refuses it, and why.
+/// The amounts that a bill requests from each quota, by index, or the index of the quota that
+/// rejects the bill and the reason.
 type BillAssessment = Result<Vec<(usize, Amounts)>, (usize, QuotaDenial)>;
 
-/// Looks what the bills may take, one after the other.
+/// Checks the bills against the quotas in order, counting the usage of the earlier bills that were
+/// allowed.
 fn judge(accounts: &[Account<'_>], bills: &[Arc<Bill>]) -> Vec<BillAssessment> {
     let mut used: Vec<Option<Amounts>> = accounts.iter().map(Account::used).collect();
     let mut judge_one = |bill: &Arc<Bill>| {

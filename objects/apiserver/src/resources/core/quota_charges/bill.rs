@@ -1,4 +1,4 @@
-//! What one write takes of the quotas of its namespace.
+//! Computes how much of its namespace's quotas one write uses.
 
 use schema::Value;
 use values::usage::{Amounts, QuotaMeasure, paid_by_pod, pod_of_claim};
@@ -8,16 +8,17 @@ use crate::status::Status;
 
 const DEVICE_GROUP: &str = "resource.k8s.io";
 
-/// What a write will use. Owns what it needs, as another request may charge it.
+/// The quota usage of one write. It owns its data, because another request may charge it as part of
+/// a batch.
 #[derive(Debug)]
 pub(super) struct Bill {
     new: Value,
     old: Option<Value>,
     is_status: bool,
     measure: QuotaMeasure,
-    /// What the object will use.
+    /// The resources that the object will use after the write.
     whole: Amounts,
-    /// What it uses now.
+    /// The resources that the object uses before the write.
     before: Amounts,
 }
 
@@ -33,7 +34,7 @@ pub(super) enum QuotaDenial {
 }
 
 impl Bill {
-    /// *Shape*: none for a write that cannot use more than there was.
+    /// Computes the bill for a write. *Shape*: `None` if the write cannot increase quota usage.
     pub(super) async fn of(
         registry: &Registry,
         admission: Admission<'_>,
@@ -46,7 +47,8 @@ impl Bill {
         Ok(Some(bill))
     }
 
-    /// What the devices of a new ResourceClaim cost depends on their classes and on its pod.
+    /// Adds the device usage of a new ResourceClaim, which depends on the device classes and on the
+    /// claim's pod.
     async fn add_devices(&mut self, registry: &Registry, namespace: &str) -> Result<(), Status> {
         let classes = registry.all_cached((DEVICE_GROUP, "v1", "deviceclasses"), None).await?;
         let now = registry.seams().clock.now();
@@ -76,7 +78,8 @@ impl Bill {
         Some(Self { new, old, is_status: subresource == "status", measure, whole, before })
     }
 
-    /// What the write takes of a quota of which so much is used. *Errors*: why it may not.
+    /// Returns the amounts that the write adds to a quota whose current usage is `used`. *Errors*:
+    /// the reason why the quota rejects the write.
     pub(super) fn charge(&self, quota: &Value, used: &Amounts) -> Result<Amounts, QuotaDenial> {
         let name = quota["metadata"]["name"].as_str().unwrap_or_default();
         let hard = Amounts::of_json(&quota["status"]["hard"]);
@@ -101,7 +104,8 @@ impl Bill {
         after.add(&asked);
         let exceeded: Vec<&str> =
             asked.names().filter(|name| after.get(name) > hard.get(name)).collect();
-        // Compat: a status says what is so already.
+        // Compat: a status update is never rejected for exceeding the quota, because it reports
+        // usage that already exists.
         if self.is_status || exceeded.is_empty() {
             return Ok(asked);
         }

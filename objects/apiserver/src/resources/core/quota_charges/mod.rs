@@ -1,10 +1,11 @@
-//! The admission plugin ResourceQuota: what an object will use is charged to the quotas of its
-//! namespace before it is stored, and given back if it is not.
+//! The ResourceQuota admission plugin. An object's usage is charged to the quotas of its namespace
+//! before the object is stored, and refunded if the object is not stored.
 //!
-//! Invariants: a quota is changed only over the version that the charge was judged by, so that
-//! several writes, also on several servers, never pass it together; a refusal rests on what is
-//! stored. Writes that wait while a quota is written are charged by the next write of it, together.
-//! Order: a deleted object stays charged until the controller recounts.
+//! Invariants: a quota is updated only if it still has the version against which the charge was
+//! checked, so concurrent writes never exceed it together, even on several servers. A rejection is
+//! always based on the stored quota. Writes that arrive while a quota is being updated are charged
+//! together in its next update. Order: a deleted object stays charged until the quota controller
+//! recounts.
 
 mod batch;
 mod bill;
@@ -22,17 +23,18 @@ use crate::status::Status;
 use batch::{Payer, QuotaVerdict};
 use bill::Bill;
 
-/// Writes in namespaces that share one of these take turns, so that they do not overtake each other
-/// again and again.
+/// The number of queues over which namespaces are hashed. Writes in the same queue charge their
+/// quotas in turn, so that they do not conflict repeatedly.
 const QUEUES: usize = 64;
 
-/// The plugin.
+/// The ResourceQuota admission plugin.
 #[derive(Debug)]
 pub(crate) struct QuotaCharges {
     queues: Vec<BillQueue>,
 }
 
-/// Bills that wait, and the turn of the one request that charges them.
+/// The bills that are waiting to be charged, and the semaphore that lets one request at a time
+/// charge them.
 #[derive(Debug)]
 struct BillQueue {
     turn: Semaphore,
@@ -90,7 +92,7 @@ impl Plugin for QuotaCharges {
         }
         let namespace = namespace.clone();
         Ok(Some(Box::pin(async move {
-            // It is never closed.
+            // Acquiring cannot fail, because the semaphore is never closed.
             let _turn = queue.turn.acquire().await;
             let payer = Payer { registry, row: &row, namespace: &namespace };
             for (quota, amounts) in &paid {
@@ -111,7 +113,8 @@ impl BillQueue {
                 biased;
                 judged = &mut judged => match judged {
                     Ok(verdict) => return verdict,
-                    // The client of the request that had the turn went away: it begins again.
+                    // The request that held the turn was canceled before it sent a verdict, so
+                    // queue the bill again.
                     Err(_) => continue,
                 },
                 turn = self.turn.acquire() => turn,
@@ -128,13 +131,13 @@ impl BillQueue {
         }
     }
 
-    /// Charges every bill that waits in a namespace.
+    /// Charges all waiting bills of one namespace.
     async fn charge_waiting(&self, payer: Payer<'_>) {
         let all = std::mem::take(&mut *self.waiting.lock());
         let (mut batch, others): (Vec<_>, Vec<_>) =
             all.into_iter().partition(|one| one.namespace == payer.namespace);
         self.waiting.lock().extend(others);
-        // Their clients went away.
+        // Skip the bills of requests whose clients have disconnected.
         batch.retain(|one| !one.verdict.is_closed());
         let bills: Vec<_> = batch.iter().map(|one| Arc::clone(&one.bill)).collect();
         match payer.charge(&bills, false).await {

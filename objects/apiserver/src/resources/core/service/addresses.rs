@@ -1,11 +1,11 @@
-//! What services are given: cluster addresses and node ports, unique over all API servers.
+//! Allocates cluster IPs and node ports for Services, uniquely across all API servers.
 //!
-//! A cluster address is taken by creating the `IPAddress` object of its name; a node port by
-//! setting its bit in the one `RangeAllocation`, by compare-and-swap. Both are where kube-apiserver
-//! keeps them.
+//! A cluster IP is allocated by creating the `IPAddress` object with that name. A node port is
+//! allocated by setting its bit in the single `RangeAllocation`, with compare-and-swap. Both are
+//! stored where kube-apiserver stores them.
 //!
-//! Invariant: every address of a stored service is allocated. An allocated address may lack a
-//! service between the two writes; if a server dies there, `leaks` frees it.
+//! Invariant: every address of a stored Service is allocated. Between the two writes an allocated
+//! address has no Service; if a server crashes at that point, `leaks` frees the address.
 
 use std::net::Ipv4Addr;
 
@@ -60,19 +60,19 @@ impl ServiceAddresses {
     }
 }
 
-/// Takes addresses and ports for one write.
+/// Allocates the cluster IPs and node ports for one write of a Service.
 pub(super) struct Allocator<'a> {
     pub(super) registry: &'a Registry,
-    /// The resource of services, for refusals.
+    /// The `services` resource, used to build error responses.
     pub(super) row: &'a ServedResource,
     pub(super) dry_run: bool,
 }
 
 impl Allocator<'_> {
-    /// Gives a service what it asks for and does not have.
+    /// Allocates the cluster IPs and node ports that a Service needs and does not have yet.
     ///
-    /// *Errors*: 422 for an address or port that is taken or outside the range; nothing is taken
-    /// then.
+    /// *Errors*: 422 if an address or port is already allocated or out of range; nothing is
+    /// allocated in that case.
     pub(super) async fn take(
         &self,
         service: &mut Value,
@@ -100,7 +100,8 @@ impl Allocator<'_> {
         asked: &ServiceAddresses,
         taken: &mut ServiceAddresses,
     ) -> Result<(), Status> {
-        // A list without the first address is refused by validation: nothing is taken for it.
+        // Validation rejects `clusterIPs` without `clusterIP`, so no address is allocated in that
+        // case.
         let listed = service["spec"]["clusterIPs"].as_array().is_some_and(|list| !list.is_empty());
         let single = service["spec"]["clusterIP"].as_str().unwrap_or_default();
         if wants_address(service) && !(listed && single.is_empty()) {
@@ -161,7 +162,7 @@ impl Allocator<'_> {
         Err(Status::internal("failed to allocate a serviceIP: range is full"))
     }
 
-    /// Creates the object of an address; false if it is there.
+    /// Creates the `IPAddress` object for an address. Returns false if the object already exists.
     async fn claim(&self, service: &Value, address: &str) -> Result<bool, Status> {
         let Some(row) = self.registry.resource("networking.k8s.io", "v1", "ipaddresses") else {
             return Ok(true);
@@ -283,7 +284,8 @@ impl Allocator<'_> {
     }
 }
 
-/// Gives back what a service had and the one that stays does not have.
+/// Releases the cluster IPs and node ports of the Service `gone`, except those that the Service
+/// `stays` still uses.
 pub(super) async fn release(registry: &Registry, gone: &Value, stays: Option<&Value>) {
     if registry.addresses().is_none() {
         return;
@@ -309,7 +311,7 @@ async fn give_back(registry: &Registry, service: &Value, held: ServiceAddresses)
     }
 }
 
-/// Removes the object of an address if it is this service's.
+/// Deletes the `IPAddress` object of an address if it belongs to this Service.
 async fn free(registry: &Registry, service: &Value, address: &str) -> Result<(), Status> {
     let Some(row) = registry.resource("networking.k8s.io", "v1", "ipaddresses") else {
         return Ok(());
@@ -325,9 +327,10 @@ async fn free(registry: &Registry, service: &Value, address: &str) -> Result<(),
     Ok(())
 }
 
-/// Why no address can be given to a service without a name: its object would have no parent.
+/// Returns an error message if the Service has no name, because its `IPAddress` would have no
+/// parent.
 ///
-/// Compat: the real one takes addresses before it looks at names.
+/// Compat: kube-apiserver allocates addresses before it validates names.
 fn no_parent(service: &Value, address: &str) -> Option<String> {
     object::text(service, "name").is_empty().then(|| {
         let object = format!("IPAddress.networking.k8s.io {address:?}");

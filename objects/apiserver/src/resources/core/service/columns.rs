@@ -1,4 +1,4 @@
-//! How services are shown as a table.
+//! The table columns of Service.
 
 use std::collections::BTreeSet;
 
@@ -44,7 +44,7 @@ fn external_addresses(service: &Value) -> String {
     }
 }
 
-/// Addresses or names that a load balancer has given, sorted.
+/// Returns the sorted IP addresses or host names from the load balancer status.
 pub(crate) fn load_balancer(object: &Value) -> Vec<&str> {
     let points = items(object, "status.loadBalancer.ingress").iter();
     let points = points.map(|point| text_or(point, "ip", text(point, "hostname")));

@@ -1,8 +1,9 @@
-//! Frees cluster addresses and node ports that no Service has: a server or the store failed between
-//! the write of a Service and that of its `IPAddress` or its ports.
+//! Frees cluster IPs and node ports that no Service uses. They leak when a server or the store
+//! fails between writing a Service and writing its `IPAddress` or node ports.
 //!
-//! Invariant: an address is freed only after it had no Service for as long as a request may take,
-//! and only after the store has confirmed that. No clock of another server is read.
+//! Invariant: an address is freed only after it has had no Service for the maximum duration of a
+//! request, and only after the store has confirmed this. The clocks of other servers are never
+//! used.
 
 use std::collections::{HashMap, HashSet};
 use std::sync::Arc;
@@ -17,12 +18,13 @@ use crate::status::Status;
 use crate::storage::Revision;
 
 const PERIOD: Duration = Duration::from_secs(30);
-/// The first and the last of these passes are a minute apart, the time limit of a write.
+/// The number of consecutive passes in which an allocation must be unused before it is freed. The
+/// first and last pass are one minute apart, which is the timeout of a write.
 const PASSES_UNUSED: u32 = 3;
 const SERVICES: (&str, &str, &str) = ("", "v1", "services");
 const ADDRESSES: (&str, &str, &str) = ("networking.k8s.io", "v1", "ipaddresses");
 
-/// Runs until it is dropped.
+/// Periodically frees leaked cluster IPs and node ports, until the future is dropped.
 pub(crate) async fn free_leaked_addresses(registry: Arc<Registry>) {
     let (mut addresses, mut ports) = (UnusedAddresses::default(), UnusedPorts::default());
     loop {
@@ -36,12 +38,13 @@ pub(crate) async fn free_leaked_addresses(registry: Arc<Registry>) {
     }
 }
 
-/// By the uid of an `IPAddress`, in how many passes in a row it had no Service.
+/// The number of consecutive passes in which each `IPAddress` had no Service, keyed by its UID.
 #[derive(Default)]
 pub(crate) struct UnusedAddresses(HashMap<String, u32>);
 
 impl UnusedAddresses {
-    /// Compares the addresses with the Services, and frees those that stayed unused.
+    /// Compares the `IPAddress` objects with the Services, and frees the addresses that stayed
+    /// unused.
     pub(crate) async fn pass(&mut self, registry: &Registry) -> Result<(), Status> {
         let before = std::mem::take(&mut self.0);
         let services = registry.all_cached(SERVICES, None).await?;
@@ -64,7 +67,8 @@ impl UnusedAddresses {
     }
 }
 
-/// The caches may be behind, so both objects are read again from the store.
+/// Deletes an `IPAddress` if its Service does not use it. Reads both objects from the store again,
+/// because the caches may be stale.
 async fn free_if_unused(registry: &Registry, address: &Value) -> Result<(), Status> {
     let addresses = registry.resource(ADDRESSES.0, ADDRESSES.1, ADDRESSES.2);
     let (Some(addresses), Some(services)) = (addresses, registry.resource("", "v1", "services"))
@@ -86,13 +90,15 @@ async fn free_if_unused(registry: &Registry, address: &Value) -> Result<(), Stat
     Ok(())
 }
 
-/// In how many passes in a row the node ports had this revision. A port has no uid, so only an
-/// unchanged revision shows that no request is about to store a Service with it.
+/// The revision of the node port allocation, and the number of consecutive passes that saw it. A
+/// port has no UID, so only an unchanged revision shows that no request is about to store a Service
+/// with that port.
 #[derive(Default)]
 pub(crate) struct UnusedPorts(Option<(Revision, u32)>);
 
 impl UnusedPorts {
-    /// Frees the ports without a Service, once no port was taken or freed for a minute.
+    /// Frees the node ports that no Service uses, once the allocation has been unchanged for a
+    /// minute.
     pub(crate) async fn pass(&mut self, registry: &Registry) -> Result<(), Status> {
         let Some(row) = registry.resource(SERVICES.0, SERVICES.1, SERVICES.2) else {
             return Ok(());

@@ -1,4 +1,5 @@
-//! Service: one address for many pods. Its addresses are allocated elsewhere, before validation.
+//! Service: a single address for a set of pods. A separate step allocates its addresses before
+//! validation.
 
 mod addresses;
 pub(crate) mod columns;
@@ -24,7 +25,7 @@ use crate::status::Status;
 use crate::validation::edit::{self, each, fill, fill_zero, is_zero, make, set};
 use crate::validation::metadata::NameRule;
 
-/// What the server knows of Service.
+/// The defaults, validation, storage rules and table columns of Service.
 pub(crate) const KIND: Kind = Kind {
     hooks: Hooks {
         name: NameRule::Label,
@@ -82,7 +83,7 @@ impl Behaviour for Services {
     }
 }
 
-/// *Units*: seconds.
+/// The default timeout of `ClientIP` session affinity. *Units*: seconds.
 const AFFINITY_DEFAULT: i64 = 10_800;
 
 fn default(service: &mut Value) {
@@ -140,7 +141,7 @@ fn default_stored(spec: &mut Value) {
     }
 }
 
-/// The one address stands in the list too.
+/// Copies `clusterIP` into `clusterIPs` if that list is empty.
 fn list_address(spec: &mut Value) {
     let single = edit::text(spec, "clusterIP").to_owned();
     if !single.is_empty() && is_zero(spec.get("clusterIPs")) {
@@ -148,7 +149,8 @@ fn list_address(spec: &mut Value) {
     }
 }
 
-/// Clients of either form, and those that know nothing of addresses, keep what was given.
+/// Keeps `clusterIP` and `clusterIPs` in sync on update, and preserves the allocated addresses for
+/// clients that set only one of the two fields or neither.
 fn prepare_update(new: &mut Value, old: &Value) {
     if new["spec"]["type"].as_str() != Some("LoadBalancer") {
         edit::with(new, "status", |status| set(status, "loadBalancer", json!({})));
@@ -188,7 +190,7 @@ fn prepare_update(new: &mut Value, old: &Value) {
     }
 }
 
-/// Fields that a service of its type does not look at.
+/// Returns warnings for fields that are deprecated, or ignored for this type of Service.
 fn warnings(new: &Value, _: Option<&Value>) -> Vec<String> {
     let Some(spec) = new.get("spec") else { return Vec::new() };
     let kind = edit::text(spec, "type");

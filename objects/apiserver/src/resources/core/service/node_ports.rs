@@ -1,6 +1,7 @@
-//! The node ports that are taken: one `RangeAllocation` in the store, changed by compare-and-swap.
+//! The allocated node ports: a single `RangeAllocation` in the store, updated with
+//! compare-and-swap.
 //!
-//! Must not know: which Service has a port.
+//! Must not know: which Service uses a port.
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
@@ -14,10 +15,10 @@ use crate::storage::{Revision, WriteOutcome};
 const PORTS_KEY: &str = "/ranges/servicenodeports";
 pub(super) const PORT_MIN: u16 = 30_000;
 pub(super) const PORT_MAX: u16 = 32_767;
-/// How often a write of the ports begins again.
+/// The maximum number of attempts to write the node port allocation.
 const ATTEMPTS_MAX: usize = 1000;
 
-/// Changes the ports that are taken, and retries after a conflict.
+/// Updates the node port allocation with `f`, and retries after a conflict.
 pub(super) async fn change_ports<F>(
     registry: &Registry,
     row: &ServedResource,
@@ -53,7 +54,7 @@ where
     Err(Status::too_many_requests("too many services at the same time", 1))
 }
 
-/// The node ports that are taken, and the revision of their last change.
+/// Returns the allocated node ports and the revision of their last change.
 pub(super) async fn taken_ports(
     registry: &Registry,
     row: &ServedResource,
@@ -65,7 +66,8 @@ pub(super) async fn taken_ports(
     Ok(((PORT_MIN..=PORT_MAX).filter(|port| ports.has(*port)).collect(), stored.revision))
 }
 
-/// Frees ports, unless any port was taken or freed after `revision`. Returns whether it did.
+/// Frees node ports, unless the allocation changed after `revision`. Returns whether the ports were
+/// freed.
 pub(super) async fn free_ports_at(
     registry: &Registry,
     row: &ServedResource,
@@ -83,11 +85,11 @@ pub(super) async fn free_ports_at(
     Ok(matches!(written.map_err(failed)?, WriteOutcome::Done { .. }))
 }
 
-/// The node ports that are taken: a big-endian number without leading zero bytes, as Go's
-/// `big.Int` writes it, whose bit n is the port `PORT_MIN + n`.
+/// The bitmap of allocated node ports. It is stored as a big-endian number without leading zero
+/// bytes, as Go's `big.Int` writes it. Bit n stands for the port `PORT_MIN + n`.
 pub(super) struct NodePorts {
     object: Value,
-    /// Little-endian: byte n/8, bit n%8.
+    /// The bitmap in little-endian order: port offset n is bit n%8 of byte n/8.
     bits: Vec<u8>,
 }
 
@@ -149,10 +151,10 @@ impl NodePorts {
         }
     }
 
-    /// A free port for a Service that names none. The lowest ports come last, so that they stay
-    /// free for Services that name theirs.
+    /// Picks a free node port for a Service that does not request a specific port. The lowest ports
+    /// are used last, so that they stay free for Services that do.
     ///
-    /// *Source*: kube-apiserver keeps a part in 32 of its range so: `calculateRangeOffset`.
+    /// *Source*: kube-apiserver reserves 1/32 of its range in the same way: `calculateRangeOffset`.
     pub(super) fn free_from(&self, random: u64) -> Option<u16> {
         const OTHERS: u16 = PORT_MIN + (PORT_MAX - PORT_MIN + 1) / 32;
         let search = |from: u16, to: u16| {

@@ -1,4 +1,5 @@
-//! The ranges from which services get addresses: that of the server's flag, and the ServiceCIDRs.
+//! The IP ranges from which cluster IPs are allocated: the range in the server's flag, and the
+//! ServiceCIDRs.
 
 use std::net::Ipv4Addr;
 
@@ -9,15 +10,15 @@ use crate::status::Status;
 
 const GROUP: &str = "networking.k8s.io";
 
-/// The IPv4 ranges that give addresses now, `configured` first. A ServiceCIDR that is being deleted
-/// or is not ready gives none.
+/// Returns the IPv4 ranges that are available for allocation, with `configured` first. Skips
+/// ServiceCIDRs that are being deleted or are not ready.
 pub(super) async fn open_ranges(
     registry: &Registry,
     configured: Cidr,
 ) -> Result<Vec<Cidr>, Status> {
     let objects = registry.all_cached((GROUP, "v1", "servicecidrs"), None).await?;
     let mut ranges: Vec<_> = objects.iter().filter(|it| is_open(it)).filter_map(range_of).collect();
-    // The first services may be created before the ServiceCIDR of the flag.
+    // The first Services may be created before the ServiceCIDR for the configured range exists.
     if objects.iter().all(|object| range_of(object) != Some(configured)) {
         ranges.push(configured);
     }
@@ -25,8 +26,9 @@ pub(super) async fn open_ranges(
     Ok(ranges)
 }
 
-/// Every address of the ranges. Those that the cache shows as taken come last: each try is a write
-/// to the store, but one of them may have been freed a moment ago.
+/// Returns every address in the ranges. Addresses that the cache shows as allocated come last,
+/// because each attempt costs a write to the store. They are still tried, because one may have just
+/// been freed.
 pub(super) fn candidates<'a>(
     registry: &'a Registry,
     ranges: &'a [Cidr],

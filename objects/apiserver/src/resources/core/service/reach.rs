@@ -1,6 +1,7 @@
-//! Finds a ready endpoint of a service in the caches.
+//! Finds a ready endpoint of a Service in the caches.
 //!
-//! Compat: kube-apiserver's words, and its choice when it routes to endpoints by itself.
+//! Compat: the error messages and the choice of endpoint match kube-apiserver when it routes
+//! directly to endpoints.
 
 use async_trait::async_trait;
 use rand::seq::SliceRandom as _;
@@ -45,16 +46,16 @@ impl FindEndpoint for Registry {
     }
 }
 
-/// An address behind a service.
+/// The address of a ready backend of a Service.
 pub(crate) struct ReadyEndpoint {
     pub(crate) host: String,
     pub(crate) port: u16,
-    /// Its `targetRef`.
+    /// The endpoint's `targetRef`.
     target: Value,
 }
 
 impl ReadyEndpoint {
-    /// The pod that it names, if that exists.
+    /// Returns the pod that the endpoint refers to, if that pod exists.
     pub(crate) async fn pod(&self, registry: &Registry) -> Result<Option<Value>, Status> {
         match (text(&self.target, "namespace"), text(&self.target, "name")) {
             ("", _) | (_, "") => Ok(None),
@@ -64,7 +65,7 @@ impl ReadyEndpoint {
 }
 
 impl Registry {
-    /// The ready endpoints of a service's port with this name, in random order.
+    /// Returns the ready endpoints for a named port of a Service, in random order.
     pub(crate) async fn ready_endpoints(
         &self,
         namespace: &str,
@@ -105,14 +106,14 @@ pub(crate) struct UnknownPort {
     number: i64,
 }
 
-/// The name of a service's port. *Errors*: it has none with this number.
+/// Returns the name of the Service port with this number. *Errors*: the Service has no such port.
 pub(crate) fn port_name(service: &Value, number: i64) -> Result<&str, UnknownPort> {
     let port = items(service, "spec.ports").iter().find(|it| it["port"] == number);
     port.map(|port| text(port, "name"))
         .ok_or_else(|| UnknownPort { service: text(service, "metadata.name").to_owned(), number })
 }
 
-/// The words for a service without a ready endpoint.
+/// Returns the error message for a Service without a ready endpoint.
 pub(crate) fn no_endpoints(service: &str) -> String {
     format!("no endpoints available for service {}", quoted(service))
 }

@@ -1,8 +1,8 @@
-//! What a service keeps when it is replaced, by its old and new type.
+//! Decides which fields of a Service are kept on update, depending on its old and new type.
 //!
-//! Invariants: an allocated value is kept while the type needs it and the client does not ask for
-//! another; a value that the new type does not need is dropped, unless the client changes it, which
-//! validation then refuses.
+//! Invariants: an allocated value is kept while the type needs it and the client does not request
+//! another. A value that the new type does not need is dropped, unless the client changes it, in
+//! which case validation rejects the update.
 //!
 //! *Source*: the service strategy and storage of kube-apiserver 1.37.0.
 
@@ -19,17 +19,17 @@ pub(crate) fn kind_of(service: &Value) -> &str {
     spec(service, "type").as_str().unwrap_or("ClusterIP")
 }
 
-/// Whether the service has an address of the cluster, if only `None`.
+/// Returns whether the Service's type has a cluster IP, which may be `None`.
 fn in_cluster(service: &Value) -> bool {
     kind_of(service) != "ExternalName"
 }
 
-/// Whether it has one that is given.
+/// Returns whether the Service needs an allocated cluster IP.
 pub(crate) fn wants_address(service: &Value) -> bool {
     in_cluster(service) && *spec(service, "clusterIP") != "None"
 }
 
-/// Whether its ports are to be open on every node.
+/// Returns whether node ports must be allocated for the Service.
 pub(crate) fn wants_ports(service: &Value) -> bool {
     match kind_of(service) {
         "NodePort" => true,
@@ -38,12 +38,13 @@ pub(crate) fn wants_ports(service: &Value) -> bool {
     }
 }
 
-/// Whether its ports may be open on every node.
+/// Returns whether the Service's type allows node ports.
 fn may_have_ports(service: &Value) -> bool {
     matches!(kind_of(service), "NodePort" | "LoadBalancer")
 }
 
-/// Whether nodes report to the load balancer, on a separate port, that they have endpoints.
+/// Returns whether the Service needs a health check node port, on which nodes report to the load
+/// balancer whether they have endpoints.
 pub(crate) fn wants_health_port(service: &Value) -> bool {
     kind_of(service) == "LoadBalancer" && *spec(service, "externalTrafficPolicy") == "Local"
 }
@@ -57,10 +58,11 @@ fn has_class(service: &Value) -> bool {
     kind_of(service) == "LoadBalancer"
 }
 
-/// Whether a service has a use for a field.
+/// A predicate that returns whether a Service uses a given field.
 type Uses = fn(&Value) -> bool;
 
-/// Fields of the spec, and the services that use them.
+/// The spec fields that depend on the Service's type, each with a predicate for the Services that
+/// use it.
 static BY_TYPE: &[(&str, Uses)] = &[
     ("clusterIP", in_cluster),
     ("clusterIPs", in_cluster),
@@ -73,7 +75,8 @@ static BY_TYPE: &[(&str, Uses)] = &[
     ("externalTrafficPolicy", is_external),
 ];
 
-/// Brings a service that replaces another into shape.
+/// Prepares an updated Service: carries over allocated addresses and ports, and drops fields that
+/// the new type does not use.
 pub(crate) fn follow(new: &mut Value, old: &Value) {
     primary_leads(new, old);
     if wants_address(new) && wants_address(old) && is_empty(spec(new, "clusterIP")) {
@@ -91,15 +94,15 @@ pub(crate) fn follow(new: &mut Value, old: &Value) {
     drop_useless(new, old);
 }
 
-/// Says which families of addresses a service has: one is what the range has, but one without an
-/// address and without pods of its own may have any.
+/// Sets the default `ipFamilies` and `ipFamilyPolicy`. A Service gets IPv4, the family of the
+/// cluster IP range, but a headless Service without a selector gets both families.
 pub(crate) fn describe_families(service: &mut Value) {
     if !in_cluster(service) || !spec(service, "ipFamilies").is_null() {
         return;
     }
     let given = spec(service, "clusterIP").as_str().unwrap_or_default();
     if given.contains(':') {
-        // The check of the addresses says that there is no such family.
+        // Address validation reports that IPv6 is not configured.
         return;
     }
     let headless = given == "None";
@@ -115,14 +118,14 @@ pub(crate) fn describe_families(service: &mut Value) {
     }
 }
 
-/// A service that is new: the first of its addresses is the one that is asked for by name.
+/// Prepares a new Service: fills `clusterIPs` from `clusterIP` if only that field is set.
 pub(crate) fn begin(new: &mut Value) {
     if !is_empty(spec(new, "clusterIP")) && spec(new, "clusterIPs").is_null() {
         new["spec"]["clusterIPs"] = json!([spec(new, "clusterIP")]);
     }
 }
 
-/// A change of the first address alone means the list too.
+/// Updates `clusterIPs` to match when an update changes only `clusterIP`.
 fn primary_leads(new: &mut Value, old: &Value) {
     let same_list = spec(new, "clusterIPs") == spec(old, "clusterIPs");
     if spec(new, "clusterIP") == spec(old, "clusterIP") || !same_list {
@@ -136,7 +139,8 @@ fn primary_leads(new: &mut Value, old: &Value) {
 }
 
 fn drop_useless(new: &mut Value, old: &Value) {
-    // Ports may come, go and change along with the type, as long as no new number is asked for.
+    // Ports may be added, removed or changed together with the type, as long as no new node port is
+    // requested.
     let had = node_ports(old);
     let asks_for_none = node_ports(new).is_subset(&had);
     if may_have_ports(old) && !may_have_ports(new) && asks_for_none {
@@ -161,7 +165,7 @@ fn node_ports(service: &Value) -> HashSet<u64> {
     ports.filter_map(|port| port["nodePort"].as_u64()).filter(|number| *number != 0).collect()
 }
 
-/// Ports that ask for no number keep the one that the port of their name had.
+/// Gives each port without a `nodePort` the node port that the old port of the same name had.
 fn keep_ports(new: &mut Value, old: &Value) {
     let last_first = spec(old, "ports").as_array().into_iter().flatten().rev();
     let before: HashMap<&Value, Option<u64>> =

@@ -1,4 +1,4 @@
-//! What makes a Service valid. Its addresses are allocated before.
+//! Validation of Service. It runs after the addresses have been allocated.
 
 use std::collections::HashSet;
 
@@ -9,14 +9,14 @@ use crate::status::{BadValue, FieldErrors};
 use crate::validation::at::At;
 use crate::validation::{checks, ip};
 
-/// *Units*: seconds.
+/// The maximum timeout of `ClientIP` session affinity. *Units*: seconds.
 const AFFINITY_MAX: i64 = 86_400;
 
 fn is_headless(spec: &At) -> bool {
     spec.at("clusterIPs").index(0).text() == "None"
 }
 
-/// A service.
+/// Validates a Service.
 pub(crate) fn validate(service: &At, errors: &mut FieldErrors) {
     let spec = service.at("spec");
     let kind = spec.text_of("type");
@@ -204,7 +204,8 @@ fn port_numbers(ports: &At, kind: &str, errors: &mut FieldErrors) {
     for port in ports.items() {
         let (protocol, number) = (port.text_of("protocol"), port.at("port").int());
         if !inside.insert((protocol, number)) {
-            // Compat: shown is a whole port, of which only these two are filled in.
+            // Compat: the error shows a whole port struct in which only the protocol and port are
+            // set.
             let shown = format!(
                 "{{\"Name\":\"\",\"Protocol\":\"{protocol}\",\"AppProtocol\":null,\
                  \"Port\":{number},\"TargetPort\":0,\"NodePort\":0}}"
@@ -275,7 +276,7 @@ fn traffic(spec: &At, kind: &str, errors: &mut FieldErrors) {
     }
 }
 
-/// Addresses that were given stay.
+/// Rejects an update that changes or unsets allocated cluster IPs.
 pub(crate) fn addresses_kept(new: &At, old: &At, errors: &mut FieldErrors) {
     let name = |spec: &At| spec.text_of("type") == "ExternalName";
     if name(new) || name(old) || (is_headless(new) && is_headless(old)) {
@@ -294,7 +295,7 @@ pub(crate) fn addresses_kept(new: &At, old: &At, errors: &mut FieldErrors) {
     }
 }
 
-/// What a load balancer says of itself.
+/// Validates the load balancer status.
 pub(crate) fn load_balancer_status(status: &At, errors: &mut FieldErrors) {
     for ingress in status.at("ingress").items() {
         let (address, name) = (ingress.at("ip"), ingress.at("hostname"));

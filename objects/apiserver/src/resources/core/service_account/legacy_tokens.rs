@@ -1,7 +1,8 @@
-//! Legacy tokens: no expiry, kept in a Secret of the type `kubernetes.io/service-account-token`.
+//! Legacy service account tokens, which never expire and are stored in a Secret of type
+//! `kubernetes.io/service-account-token`.
 //!
-//! Invariants: such a token is valid only while its Secret exists; a label holds the day of its
-//! last use, so that long-unused Secrets can be recognized.
+//! Invariants: a legacy token is valid only while its Secret exists. A label records the day of its
+//! last use, so that long-unused Secrets can be identified.
 
 use std::sync::Arc;
 
@@ -24,14 +25,14 @@ const ISSUER: &str = "kubernetes/serviceaccount";
 const LAST_USED: &str = "kubernetes.io/legacy-token-last-used";
 const INVALID_SINCE: &str = "kubernetes.io/legacy-token-invalid-since";
 
-/// Knows the tokens that stand in Secrets.
+/// Authenticates legacy service account tokens, which are stored in Secrets.
 #[derive(Debug)]
 pub(crate) struct LegacyTokenCheck {
     pub(crate) registry: Arc<Registry>,
     pub(crate) issuer: Arc<Issuer>,
 }
 
-/// What such a token claims.
+/// The claims of a legacy service account token.
 struct LegacyClaims<'a> {
     namespace: &'a str,
     secret: &'a str,
@@ -136,7 +137,7 @@ impl LegacyTokenCheck {
         Ok(())
     }
 
-    /// Writes the day on the Secret, once a day.
+    /// Records the date of the token's last use in a label on its Secret, at most once a day.
     async fn note_use(&self, secret: &Value, namespace: &str, name: &str) {
         let today = self.registry.seams().now_text();
         let today = today.split('T').next().unwrap_or_default();

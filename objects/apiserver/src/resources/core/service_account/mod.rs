@@ -1,7 +1,7 @@
-//! ServiceAccount: the user that the programs in a pod are.
+//! ServiceAccount: the identity of the processes in a pod.
 //!
-//! `token_request` makes tokens, `token_check` finds out whose they are, `legacy_tokens` does so
-//! for those that stand in Secrets.
+//! `token_request` issues tokens, `token_check` authenticates them, and `legacy_tokens`
+//! authenticates the tokens that are stored in Secrets.
 
 mod legacy_tokens;
 mod token_check;
@@ -19,7 +19,7 @@ use crate::status::Status;
 use crate::tables::columns::{AGE, NAME, Printer};
 use crate::validation::metadata::NameRule;
 
-/// What the server knows of ServiceAccount.
+/// The hooks, storage rules and table columns of ServiceAccount.
 pub(crate) const KIND: Kind = Kind {
     hooks: Hooks {
         name: NameRule::Subdomain,
@@ -52,7 +52,8 @@ impl Behaviour for Accounts {
     }
 }
 
-/// A service account refers to secrets of its own namespace by name, and says nothing else of them.
+/// Strips every field except `name` from the secret references, because a service account refers
+/// only to Secrets in its own namespace.
 fn secrets_by_name(account: &mut Value) {
     let secrets = account.get_mut("secrets").and_then(Value::as_array_mut);
     for secret in secrets.into_iter().flatten() {

@@ -1,8 +1,8 @@
-//! Whose a token of a service account is.
+//! Authenticates service account tokens.
 //!
-//! Invariants: a token ends with its account and with the object that it is bound to, at once; what
-//! the cache does not have is looked for in the storage before a token is refused.
-//! Compat: clocks may differ by a minute.
+//! Invariants: a token becomes invalid as soon as its account or its bound object is gone. An
+//! object that is missing from the cache is looked up in storage before a token is rejected.
+//! Compat: a clock skew of one minute is tolerated.
 
 use std::sync::Arc;
 
@@ -17,10 +17,10 @@ use crate::access::issuer::Issuer;
 use crate::access::user::{CREDENTIAL_ID, SERVICE_ACCOUNT, User, service_account_groups};
 use crate::registry::{Registry, names};
 
-/// How much clocks may differ, in seconds.
+/// The tolerated clock skew, in seconds.
 const LEEWAY_SECONDS: i64 = 60;
 
-/// Knows the tokens that this cluster signed.
+/// Authenticates the service account tokens that this cluster signed.
 #[derive(Debug)]
 pub(crate) struct AccountTokenCheck {
     pub(crate) registry: Arc<Registry>,
@@ -47,7 +47,7 @@ impl TokenCheck for AccountTokenCheck {
     }
 }
 
-/// An object that a token names.
+/// A reference to an object in a token's claims.
 #[derive(Debug, Default, Deserialize)]
 struct Reference {
     #[serde(default)]
@@ -63,7 +63,8 @@ impl Reference {
 }
 
 impl AccountTokenCheck {
-    /// The account, if everything that the token needs is there.
+    /// Returns the token's user, after checking that the service account and the bound object still
+    /// exist.
     async fn user(&self, claims: &Value, now: i64) -> Result<User, AccountTokenError> {
         let namespace = claims["kubernetes.io"]["namespace"].as_str().unwrap_or_default();
         let account = Reference::read(claims, "serviceaccount").unwrap_or_default();
@@ -110,7 +111,7 @@ impl AccountTokenCheck {
         Ok(User { extra, ..account_user(namespace, &account.name, &account.uid) })
     }
 
-    /// Whether the object is still there that a token ends with.
+    /// Checks that the object to which a token is bound still exists.
     async fn check_bound(
         &self,
         (plural, kind): (&str, &'static str),
@@ -130,7 +131,7 @@ impl AccountTokenCheck {
     }
 }
 
-/// The user that a service account is.
+/// Builds the user identity of a service account.
 pub(super) fn account_user(namespace: &str, name: &str, uid: &str) -> User {
     User {
         name: format!("{SERVICE_ACCOUNT}{namespace}:{name}"),
@@ -140,9 +141,10 @@ pub(super) fn account_user(namespace: &str, name: &str, uid: &str) -> User {
     }
 }
 
-/// The requested audiences that a token is valid for. A token without audiences is for this server.
+/// Returns the requested audiences for which a token is valid. A token without audiences is valid
+/// for this server's audiences.
 ///
-/// *Errors*: for none of them.
+/// *Errors*: the token is valid for none of the requested audiences.
 pub(super) fn shared_audiences(
     issuer: &Issuer,
     claims: &Value,
@@ -167,7 +169,7 @@ pub(super) fn shared_audiences(
 }
 
 fn check_times(claims: &Value, now: i64) -> Result<(), AccountTokenError> {
-    // Compat: a time may have a fraction.
+    // Compat: a timestamp may have fractional seconds.
     let time = |claim: &str| claims[claim].as_f64().map(|seconds| seconds as i64);
     if time("nbf").is_some_and(|begin| now + LEEWAY_SECONDS < begin) {
         Err(AccountTokenError::NotYetValid)
@@ -180,7 +182,7 @@ fn check_times(claims: &Value, now: i64) -> Result<(), AccountTokenError> {
     }
 }
 
-/// What is looked at of an object that a token needs.
+/// The metadata that is checked on a token's service account or bound object.
 #[derive(Debug, Default, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
 pub(super) struct BoundMetadata {
@@ -189,7 +191,7 @@ pub(super) struct BoundMetadata {
 }
 
 impl BoundMetadata {
-    /// Whether its deletion began, and the leeway is over.
+    /// Returns whether the object's deletion began longer ago than the tolerated clock skew.
     pub(super) fn is_gone(&self, now: i64) -> bool {
         let deleted = self.deletion_timestamp.as_deref().and_then(names::parse_time);
         deleted.is_some_and(|time| time.as_second() < now - LEEWAY_SECONDS)
@@ -200,7 +202,7 @@ impl BoundMetadata {
     }
 }
 
-/// An object by its name: from the cache, else from the storage.
+/// Looks up an object's metadata by name in the cache, and falls back to storage.
 pub(super) async fn find(
     registry: &Registry,
     plural: &str,

@@ -1,7 +1,8 @@
-//! TokenRequest: a token of a service account, signed at once and stored nowhere.
+//! TokenRequest: issues a service account token, which is signed immediately and never stored.
 //!
-//! Invariants: a token names the account by its uid, so that another one of the same name is not
-//! meant; one that is bound to an object ends with it. Compat: kube-apiserver's claims.
+//! Invariants: a token identifies its account by UID, so it is not valid for a new account with the
+//! same name. A token that is bound to an object becomes invalid when that object is deleted.
+//! Compat: the claims match kube-apiserver's.
 
 use jiff::Timestamp;
 use schema::Value;
@@ -17,16 +18,17 @@ use crate::storage::Revision;
 
 const GROUP: &str = "authentication.k8s.io";
 const KIND: &str = "TokenRequest";
-/// How long a token is valid by default, in seconds.
+/// The default lifetime of a token, in seconds.
 const SECONDS: i64 = 3600;
 const SECONDS_MIN: i64 = 600;
 const SECONDS_MAX: i64 = 1 << 32;
-/// The lifetime that pod volumes request. Compat: such tokens are valid for a year, for programs
-/// that do not reload them; use after this time is noted in the audit log.
+/// The token lifetime that pod volumes request, in seconds. Compat: such tokens are extended to a
+/// year, for programs that do not reload them; use after the requested lifetime is noted in the
+/// audit log.
 const POD_SECONDS: i64 = 3607;
 const POD_SECONDS_EXTENDED: i64 = 365 * 24 * 3600;
 
-/// Signs a token for the account that the request is sent to.
+/// Issues a token for the service account in the request's path.
 pub(super) async fn create(
     registry: &Registry,
     creation: Creation<'_>,
@@ -65,7 +67,8 @@ pub(super) async fn create(
     Ok(VerbAnswer { code: 201, body: Body::Object(bytes), warnings })
 }
 
-/// The uid of the account. *Errors*: it is not there, or the request means another one.
+/// Returns the UID of the service account. *Errors*: the account does not exist, or the request
+/// names a different account.
 async fn account_uid(
     registry: &Registry,
     target: &Target,
@@ -94,14 +97,15 @@ async fn account_uid(
     }
 }
 
-/// What a request asks for.
+/// The requested audiences and lifetime of a token.
 struct TokenSpec {
     audiences: Vec<String>,
     seconds: i64,
 }
 
 impl TokenSpec {
-    /// *Errors*: 422 for a time that is too short or too long.
+    /// Reads the spec of a TokenRequest and applies defaults. *Errors*: 422 if the lifetime is too
+    /// short or too long.
     fn read(request: &Value, issuer: &Issuer) -> Result<Self, Status> {
         let spec = &request["spec"];
         let audiences = spec["audiences"].as_array().into_iter().flatten();
@@ -133,7 +137,7 @@ impl TokenSpec {
     }
 }
 
-/// The objects that a token names besides its account, by the names of the claims.
+/// The objects that a token refers to besides its service account, keyed by claim name.
 #[derive(Default)]
 struct Bound {
     references: Map<String, Value>,
@@ -150,7 +154,8 @@ impl Bound {
     }
 }
 
-/// The object that the token shall end with. *Errors*: it cannot be bound to, or is not there.
+/// Looks up the object to which the token is to be bound. *Errors*: tokens cannot be bound to that
+/// object, or it does not exist.
 async fn bound_object(
     registry: &Registry,
     target: &Target,
@@ -204,7 +209,7 @@ async fn bound_object(
     Ok(bound)
 }
 
-/// The uid of a pod's node; empty if the node is gone.
+/// Returns the UID of a pod's node, or an empty string if the node no longer exists.
 async fn node_uid(registry: &Registry, name: &str) -> Result<String, Status> {
     let Some(row) = registry.resource("", "v1", "nodes") else { return Ok(String::new()) };
     if let Some(node) = registry.cache(&row).peek(None, name) {

@@ -1,5 +1,5 @@
-//! What a node asks for on behalf of its pods: tokens for audiences that they name, and
-//! certificates of signers that they name.
+//! Checks the requests that a node makes on behalf of its pods: tokens and certificates, which must
+//! be for audiences and signers that the pod refers to.
 
 use schema::Value;
 
@@ -8,7 +8,7 @@ use crate::access::action::{ActedOn, Action};
 use crate::registry::object;
 use crate::status::{Status, quoted};
 
-/// Volumes of Kubernetes' own that a driver serves today, and that driver.
+/// The in-tree volume types that were migrated to CSI, each with its CSI driver.
 const MIGRATED: [(&str, &str); 7] = [
     ("awsElasticBlockStore", "ebs.csi.aws.com"),
     ("azureDisk", "disk.csi.azure.com"),
@@ -27,14 +27,14 @@ fn text<'v>(value: &'v Value, field: &str) -> &'v str {
     value[field].as_str().unwrap_or_default()
 }
 
-/// The driver that serves a volume, or one that a pod names in itself.
+/// Returns the CSI driver of a persistent volume or of a pod's inline volume.
 fn driver(volume: &Value) -> Option<&str> {
     let own = volume["csi"]["driver"].as_str();
     own.or_else(|| MIGRATED.iter().find(|(kind, _)| !volume[*kind].is_null()).map(|it| it.1))
 }
 
 impl RequestingNode<'_> {
-    /// A token for a pod that runs on the node.
+    /// Checks that a requested token is bound to a pod that runs on the node.
     pub(super) fn token(&self) -> Result<(), NodeRefusal> {
         let request = self.admission.new.unwrap_or(&Value::Null);
         let bound = &request["spec"]["boundObjectRef"];
@@ -63,7 +63,8 @@ impl RequestingNode<'_> {
         self.audience(&pod, &request["spec"]["audiences"])
     }
 
-    /// A token is for an audience that the pod, or a driver of its volumes, asks tokens for.
+    /// Checks that the token's audience is requested by the pod or by the CSI driver of one of its
+    /// volumes, or that the node is authorized for that audience.
     fn audience(&self, pod: &Value, audiences: &Value) -> Result<(), NodeRefusal> {
         let audience = match audiences.as_array().map_or(&[][..], Vec::as_slice) {
             [] => "",
@@ -100,7 +101,7 @@ impl RequestingNode<'_> {
         Err(format!("{user} is not authorized to request tokens for audience {audience}").into())
     }
 
-    /// Whether the driver of a volume asks for tokens for an audience.
+    /// Returns whether a volume's CSI driver requests tokens for this audience.
     fn driver_wants(
         &self,
         pod: &Value,
@@ -129,7 +130,7 @@ impl RequestingNode<'_> {
         Ok(requests.any(|request| text(request, "audience") == audience))
     }
 
-    /// Whether the node has been granted this verb on the named resource.
+    /// Returns whether the node is authorized to perform this verb on the named resource.
     fn may(&self, verb: &str, resource: &str, name: &str) -> bool {
         let context = self.admission.context;
         let group = self.admission.target.resource.group();
@@ -139,7 +140,8 @@ impl RequestingNode<'_> {
         authorizers.is_some_and(|them| them.allow(&Action::on(&context.user, verb, objects)))
     }
 
-    /// A certificate for a pod that runs on the node, of a signer that the pod names.
+    /// Checks that a PodCertificateRequest is for a pod that runs on the node, and for a signer
+    /// that the pod refers to.
     pub(super) fn pod_certificate(&self) -> Result<(), NodeRefusal> {
         let Some(request) = self.admission.new.filter(|_| self.admission.old.is_none()) else {
             let operation = if self.admission.new.is_some() { "UPDATE" } else { "DELETE" };
@@ -216,7 +218,8 @@ impl RequestingNode<'_> {
     ) -> Result<(), NodeRefusal> {
         let volumes = list(&pod["spec"], "volumes");
         let mut sources = volumes.flat_map(|volume| list(&volume["projected"], "sources"));
-        // Compat: no role can name a resource with a slash.
+        // Compat: slashes become colons, because a role cannot name a resource that contains a
+        // slash.
         let resource = signer.replace('/', ":");
         if sources.any(|source| source["podCertificate"]["signerName"] == signer)
             || self.may("request-serviceaccounts-podcertificate-signer", &resource, account)
@@ -230,7 +233,7 @@ impl RequestingNode<'_> {
         Err(why.into())
     }
 
-    /// An object that the request names.
+    /// Looks up an object that the PodCertificateRequest refers to.
     fn named_in_request(
         &self,
         what: &str,
@@ -250,7 +253,7 @@ impl RequestingNode<'_> {
     }
 }
 
-/// Something that may be otherwise soon: the node tries it again. Compat: it has no reason.
+/// Returns a temporary rejection, which the node retries. Compat: the `Status` has no `reason`.
 fn later<T>(why: String) -> Result<T, NodeRefusal> {
     Err(NodeRefusal::With(Status::unknown(why)))
 }

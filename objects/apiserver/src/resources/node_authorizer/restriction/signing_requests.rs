@@ -1,4 +1,4 @@
-//! A node requests kubelet certificates only for its own name.
+//! Ensures that a node requests kubelet certificates only for its own name.
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;

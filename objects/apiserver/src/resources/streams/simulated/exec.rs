@@ -20,12 +20,12 @@ const PROTOCOLS: [&str; 2] = ["v5.channel.k8s.io", "v4.channel.k8s.io"];
 const STDOUT: u8 = 1;
 const STDERR: u8 = 2;
 const OUTCOME: u8 = 3;
-/// A shell's code for a command that it does not find.
+/// The exit code with which a shell reports an unknown command.
 const NOT_FOUND: i32 = 127;
 
-/// Sends what the command would print when it would, and then its exit code.
+/// Streams the simulated output of a command with its original timing, followed by its exit code.
 ///
-/// *Errors*: the container does not run, or the client speaks another protocol.
+/// *Errors*: the container is not running, or the client uses an unsupported protocol.
 pub(crate) fn exec(
     ask: &RequestInfo,
     pod: &Value,

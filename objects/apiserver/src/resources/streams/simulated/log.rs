@@ -1,4 +1,5 @@
-//! The log of a simulated container. Compat: which run is meant, and the refusals, as the kubelet.
+//! Produces the log of a simulated container. Compat: the choice of container run and the errors
+//! match the kubelet.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -18,12 +19,12 @@ use crate::rest::forward::ByteChunks;
 use crate::status::{Status, quoted};
 use crate::tables::read::{at, items, text, texts};
 
-/// How often a log that is followed looks at its pod.
+/// How often a followed log polls its pod.
 const LOOK_AGAIN: Duration = Duration::from_millis(250);
 
-/// What a container has printed, and with `follow` what it prints until it ends.
+/// Streams a container's output so far, and with `follow` its further output until it exits.
 ///
-/// *Errors*: 400, it has not run.
+/// *Errors*: 400 if the container has not run.
 pub(crate) fn log(
     registry: &Arc<Registry>,
     pod: &Value,
@@ -53,7 +54,7 @@ pub(crate) fn log(
     Ok(stream::unfold(log, |mut log| async { Some((Ok(log.next().await?), log)) }).boxed())
 }
 
-/// The `running` or `terminated` state whose log is asked for.
+/// Returns the `running` or `terminated` container state whose log is requested.
 fn wanted_run<'a>(pod: &'a Value, container: &str, previous: bool) -> Result<&'a Value, Status> {
     let status = status_of(pod, container);
     let states = ["state.running", "state.terminated", "lastState.terminated"];
@@ -77,7 +78,7 @@ fn wanted_run<'a>(pod: &'a Value, container: &str, previous: bool) -> Result<&'a
     })
 }
 
-/// All lines that a container prints if nothing stops it, with their times.
+/// Returns all lines that a container prints if it is not stopped, each with its time.
 fn lines(pod: &Value, container: &Value, started: Timestamp) -> VecDeque<(Timestamp, String)> {
     let words = [texts(container, "command"), texts(container, "args")].concat();
     let mut run = follow(pod, container, &words);
@@ -105,11 +106,11 @@ fn lines(pod: &Value, container: &Value, started: Timestamp) -> VecDeque<(Timest
 
 struct SimulatedLog {
     registry: Arc<Registry>,
-    /// Of the namespace, the pod and the container.
+    /// The names of the namespace, the pod and the container.
     names: [String; 3],
     container_id: String,
     lines: VecDeque<(Timestamp, String)>,
-    /// Lines up to this time have been printed.
+    /// The time up to which the container has printed its lines.
     until: Timestamp,
     follows: bool,
     timestamps: bool,

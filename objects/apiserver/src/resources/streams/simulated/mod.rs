@@ -1,7 +1,8 @@
-//! Answers in place of the kubelet that a simulated node does not have.
+//! Responds in place of the kubelet for simulated nodes, which have none.
 //!
-//! Invariants: nothing is run and nothing is dialled. What a container prints follows from its pod
-//! by the same shell that decides how it ends, so every API server answers alike.
+//! Invariants: no program is run and no connection is opened. A container's output is derived from
+//! its pod by the same simulated shell that decides how it exits, so every API server returns the
+//! same output.
 
 mod exec;
 mod log;
@@ -15,18 +16,18 @@ use crate::resources::simulated::is_stopped;
 use crate::status::{Reason, Status, quoted};
 use crate::tables::read::{items, text, text_or};
 
-/// What stands where the output of an unknown command would.
+/// The message printed in place of the output of an unknown command.
 const NOT_RUN: &str = "engram: this node is simulated: it runs no programs, and follows only \
                        simple commands such as echo, env, hostname, sleep and exit\n";
 
-/// 501 for what cannot be simulated.
+/// Returns a 501 error for an operation that cannot be simulated.
 pub(super) fn refusal(what: &str) -> Status {
     let message =
         format!("{what} needs a real node; simulated nodes answer only logs and simple exec");
     Status::plain(501, Reason::Unknown, message)
 }
 
-/// *Errors*: a user has stopped the node.
+/// Checks that a simulated node is running. *Errors*: a user has stopped the node.
 pub(super) fn check_alive(node: &Value) -> Result<(), Status> {
     if is_stopped(node) {
         let name = quoted(text(node, "metadata.name"));
@@ -35,14 +36,14 @@ pub(super) fn check_alive(node: &Value) -> Result<(), Status> {
     Ok(())
 }
 
-/// The status of a container; null if it has none yet.
+/// Returns the status of a container, or null if it has no status yet.
 fn status_of<'a>(pod: &'a Value, container: &str) -> &'a Value {
     let lists = ["containerStatuses", "initContainerStatuses", "ephemeralContainerStatuses"];
     let mut all = lists.into_iter().flat_map(|list| items(&pod["status"], list));
     all.find(|it| it["name"] == container).unwrap_or_default()
 }
 
-/// Follows a command line in a container's environment.
+/// Simulates a command line in a container's environment.
 fn follow(pod: &Value, container: &Value, words: &[&str]) -> ScriptRun {
     let mut environment =
         vec![("HOSTNAME", text_or(pod, "spec.hostname", text(pod, "metadata.name")))];

@@ -1,10 +1,10 @@
-//! Which claims the pods of a namespace use.
+//! Determines which claims the pods of a namespace use.
 //!
-//! Two questions have different answers. A claim must not be deleted while a pod on a node names
-//! it, finished or not. A claim is in use while a pod that may run names it, on a node or not.
-//! *Source*: kube-controller-manager 1.37.
+//! Protection and use are distinct. A claim must not be deleted while a scheduled pod references
+//! it, even a finished pod. A claim is in use while a pod that may still run references it, even an
+//! unscheduled pod. *Source*: kube-controller-manager 1.37.
 //!
-//! Must not know: the API, and why it is asked.
+//! Must not know: the API, or what the caller does with the result.
 
 use std::collections::HashSet;
 
@@ -21,28 +21,28 @@ pub(super) struct ClaimUsage {
     in_use: HashSet<ClaimName>,
 }
 
-/// A claim as a pod names it.
+/// A pod's reference to a claim.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 struct ClaimName {
     name: String,
-    /// The pod's uid if the claim is made for the pod (an ephemeral volume): a claim of that name
-    /// does not match if it has no owner or belongs to another pod.
+    /// The pod's UID if the claim is created for an ephemeral volume of the pod. A claim of that
+    /// name does not match if it has no owner or belongs to another pod.
     made_for: Option<String>,
 }
 
-/// How far a pod is on its way, as far as its claims are concerned.
+/// The parts of a pod's lifecycle state that affect its claims.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) struct PodStage {
-    /// It has a node, which may mount its volumes.
+    /// Whether the pod has a node, which may mount its volumes.
     has_node: bool,
-    /// None of its containers runs or will run.
+    /// Whether none of the pod's containers is running or will run.
     is_over: bool,
-    /// Its node has finished with it, or it was deleted by force. It may remain because of its
-    /// finalizers, which may wait for the claim.
+    /// Whether the node has finished terminating the pod, or the pod was force-deleted. The pod may
+    /// remain because of its finalizers, which may wait for the claim.
     is_shut_down: bool,
 }
 
-/// How far the pod is.
+/// Returns the pod's lifecycle stage.
 pub(super) fn stage(pod: &Pod) -> PodStage {
     let leaves = is_being_deleted(&pod.metadata);
     PodStage {
@@ -68,8 +68,8 @@ fn claims_of(pod: &Pod) -> impl Iterator<Item = ClaimName> {
 }
 
 impl ClaimUsage {
-    /// Counts more pods in. A pod may be counted twice, in different states: it uses what it used
-    /// in either.
+    /// Adds the claims of these pods. A pod may be counted twice in different states, and then uses
+    /// the claims of both states.
     pub(super) fn count<'a>(&mut self, pods: impl IntoIterator<Item = &'a Pod>) {
         for pod in pods {
             let stage = stage(pod);
@@ -84,21 +84,22 @@ impl ClaimUsage {
         }
     }
 
-    /// Whether a pod keeps the claim from being deleted.
+    /// Returns whether a pod prevents the claim from being deleted.
     pub(super) fn protects(&self, claim: &PersistentVolumeClaim) -> bool {
         names_of(claim).iter().any(|name| self.protected.contains(name))
     }
 
-    /// Whether a pod that may run has the claim as a volume.
+    /// Returns whether a pod that may still run has the claim as a volume.
     pub(super) fn has(&self, claim: &PersistentVolumeClaim) -> bool {
         names_of(claim).iter().any(|name| self.in_use.contains(name))
     }
 }
 
-/// The ways in which a pod can name this claim.
+/// Returns the two ways in which a pod can reference this claim: by name, or as an ephemeral
+/// volume.
 fn names_of(claim: &PersistentVolumeClaim) -> [ClaimName; 2] {
     let name = claim.metadata.name.clone().unwrap_or_default();
-    // An owner that is no pod has a uid that no pod has.
+    // The owner's kind needs no check: the UID of another kind of owner matches no pod.
     let owner = controller_of(&claim.metadata).map(|owner| owner.uid.clone());
     [ClaimName { name: name.clone(), made_for: None }, ClaimName { name, made_for: owner }]
 }
@@ -143,7 +144,8 @@ mod tests {
         serde_json::from_value(claim).expect("a claim")
     }
 
-    /// Whether the pod protects a claim it names, and one made for it; whether it has them in use.
+    /// Returns whether the pod protects and whether it uses each of two claims: a claim referenced
+    /// by name, and an ephemeral claim.
     fn judged(pod: &Pod) -> [(bool, bool); 2] {
         let mut usage = ClaimUsage::default();
         usage.count([pod]);
