@@ -53,143 +53,143 @@ pub struct CatalogueEntry {
 }
 
 catalogue! {
-    Usage "E-CTL-001" 128 "the command line makes no sense",
-        "A flag or argument is missing, unknown, or excluded by another one; nothing was sent.",
+    Usage "E-CTL-001" 128 "the command line is invalid",
+        "A flag or argument is missing, unknown, or conflicts with another one; nothing was sent.",
         "Run the same command with --help: it lists the arguments and flags with examples.";
-    Input "E-CTL-002" 3 "the text on standard input makes no sense",
-        "A line of a transaction, of an interactive watch or a password could not be read; nothing was sent.",
-        "Compare with the example in `engram ctl txn --help`; a transaction ends with an empty line for each part.";
-    NotOffered "E-CTL-003" 4 "not offered here",
-        "etcdctl has this option, but here it has no effect or a stronger replacement.",
-        "The message names what to use in its place.";
+    Input "E-CTL-002" 3 "the text on standard input is invalid",
+        "A transaction line, an interactive watch command or a password could not be read; nothing was sent.",
+        "Compare with the example in `engram ctl txn --help`; each part of a transaction ends with an empty line.";
+    NotOffered "E-CTL-003" 4 "the option is not supported",
+        "etcdctl has this option, but in Engram it has no effect or has a better replacement.",
+        "The error message says what to use instead.";
     Context "E-CTL-004" 128 "the context is not known or its file cannot be read",
         "--context, ENGRAM_CONTEXT or the current context names an entry that the contexts file does not have, or the file is damaged.",
-        "`engram ctl context list` shows the entries and the file's place; `engram ctl context set NAME --endpoints …` makes one.";
-    Unreachable "E-CTL-010" 2 "no endpoint answers",
+        "`engram ctl context list` shows the contexts and the file's path; `engram ctl context set NAME --endpoints …` creates one.";
+    Unreachable "E-CTL-010" 2 "no endpoint is reachable",
         "Nothing listens at the address, a firewall drops the packets, or the name does not resolve.",
-        "Is the server running? `engram dev` starts one; --endpoints, ETCDCTL_ENDPOINTS or `engram ctl context use` name another.";
+        "Is the server running? `engram dev` starts one; --endpoints, ETCDCTL_ENDPOINTS or `engram ctl context use` selects another.";
     Tls "E-CTL-011" 2 "the TLS handshake failed",
-        "The server's certificate is not signed by the given CA, is expired or is for another name, or the server wants a client certificate.",
-        "Give the CA with --cacert and, if the server asks for it, --cert and --key; `engram ctl doctor` shows when certificates expire.";
+        "The server's certificate is not signed by the given CA, is expired or is for another name, or the server requires a client certificate.",
+        "Pass the CA with --cacert and, if the server requires them, --cert and --key; `engram ctl doctor` shows when certificates expire.";
     TlsFiles "E-CTL-012" 128 "a certificate or key file cannot be used",
         "The file is missing, not PEM, or holds no certificate or key; or only one of --cert and --key is given.",
         "Check the paths and `openssl x509 -in FILE -noout -text`; a key must be unencrypted PEM.";
-    Timeout "E-CTL-013" 1 "no answer in time",
-        "The member did not answer within --command-timeout: it has no leader to ask, is overloaded, or the disk is slow.",
-        "`engram ctl endpoint status --cluster` shows who leads; a longer --command-timeout helps only if the member is slow.";
-    NoLeader "E-CTL-014" 2 "the cluster has no leader, or just changed it",
-        "Most of the voting members cannot reach each other, or an election is going on.",
-        "Try again in a few seconds; if it stays, `engram ctl doctor` says which members are missing.";
-    Unavailable "E-CTL-015" 2 "the member cannot serve this now",
+    Timeout "E-CTL-013" 1 "the request timed out",
+        "The member did not respond within --command-timeout: it has no leader, is overloaded, or has a slow disk.",
+        "`engram ctl endpoint status --cluster` shows the leader; a longer --command-timeout helps only if the member is slow.";
+    NoLeader "E-CTL-014" 2 "the cluster has no leader, or the leader just changed",
+        "A majority of the voting members cannot reach each other, or an election is in progress.",
+        "Try again in a few seconds; if the error persists, `engram ctl doctor` shows which members are missing.";
+    Unavailable "E-CTL-015" 2 "the member is unavailable",
         "The connection broke, or the member is stopping or starting.",
-        "Try again, or give more endpoints; `engram ctl endpoint health --cluster` shows who serves.";
+        "Try again, or specify more endpoints; `engram ctl endpoint health --cluster` shows which members are healthy.";
     PlainPort "E-CTL-016" 2 "the port does not use TLS",
-        "The endpoint is https://, or a TLS flag made it so, but the server sent plain text or closed the connection during the handshake.",
+        "The endpoint uses https://, or a TLS flag implies it, but the server sent plain text or closed the connection during the handshake.",
         "Write the endpoint with http://. If the server does use TLS there, its log says why it closed the connection.";
     NotGrpc "E-CTL-017" 2 "the port does not speak plain gRPC",
         "The port expects TLS, is the peer port of etcd, or belongs to another program.",
-        "Write the endpoint with https:// and give --cacert, or use the client port, which is 2379 by default.";
+        "Write the endpoint with https:// and pass --cacert, or use the client port, which is 2379 by default.";
     PeerPort "E-CTL-018" 1 "this is a peer port, not a client port",
-        "The port speaks gRPC but not etcd's API, as does the port on which members talk to each other (2380 by default).",
+        "The port speaks gRPC but not etcd's API, like the peer port that members use among themselves (2380 by default).",
         "Use one of the member's --advertise-client-urls; the client port is 2379 by default.";
     NoUser "E-CTL-020" 1 "credentials are needed",
         "Authentication is enabled and the request came without a user or with a token that is no longer valid.",
-        "Give --user NAME and type the password when asked (or ETCDCTL_USER and ETCDCTL_PASSWORD).";
+        "Pass --user NAME and type the password at the prompt (or set ETCDCTL_USER and ETCDCTL_PASSWORD).";
     BadPassword "E-CTL-021" 2 "the user or the password is wrong",
-        "The server does not tell which of the two.",
-        "Type the password again; root may set a new one with `engram ctl user passwd NAME`.";
-    PermissionDenied "E-CTL-022" 1 "the user may not do this",
-        "None of the user's roles grants the key range, or the request needs the role root.",
+        "The server does not reveal which of the two is wrong.",
+        "Type the password again; root can set a new one with `engram ctl user passwd NAME`.";
+    PermissionDenied "E-CTL-022" 1 "the user lacks permission",
+        "None of the user's roles grants the key range, or the request requires the root role.",
         "`engram ctl user get NAME --detail` shows what is granted; root grants more with `engram ctl role grant-permission`.";
-    AuthState "E-CTL-023" 1 "users, roles or authentication are not in the state that this needs",
-        "The user or role exists already or does not exist, root lacks the role root, or authentication is off.",
+    AuthState "E-CTL-023" 1 "users, roles or authentication are not in the required state",
+        "The user or role already exists or does not exist, the root user lacks the root role, or authentication is disabled.",
         "`engram ctl user list`, `role list` and `auth status` show the current state.";
-    Password "E-CTL-024" 128 "the password was not typed as it should be",
-        "It was empty, or the two entries differ, or there was no terminal to ask on.",
-        "Run it again; in scripts, pipe the password in with --interactive=false, so that it is on no command line.";
+    Password "E-CTL-024" 128 "the password was not entered correctly",
+        "The password was empty, the two entries differ, or there was no terminal for the prompt.",
+        "Run it again; in scripts, pipe the password in with --interactive=false, which keeps it off the command line.";
     KeyMissing "E-CTL-030" 1 "the key is empty or does not exist",
         "The key is empty, or --ignore-value or --ignore-lease was given for a key that does not exist.",
-        "Name the key; to mean every key use --prefix with an empty key.";
-    Compacted "E-CTL-031" 1 "the revision has been compacted away",
-        "History before the compacted revision is gone on purpose.",
-        "Read without --rev, or watch from the revision the message names.";
-    FutureRevision "E-CTL-032" 1 "the revision is not reached yet",
-        "The store has not made that many changes; revisions of another cluster do not fit here.",
+        "Specify a key; to select all keys, use --prefix with an empty key.";
+    Compacted "E-CTL-031" 1 "the revision has been compacted",
+        "Compaction has discarded the history before the compacted revision.",
+        "Read without --rev, or watch from the revision given in the message.";
+    FutureRevision "E-CTL-032" 1 "the revision is in the future",
+        "The store has not reached that revision yet; revisions from another cluster do not apply.",
         "`engram ctl endpoint status` and `get -o json` show the current revision.";
     LeaseNotFound "E-CTL-033" 1 "no such lease",
-        "It expired, was revoked, or the id belongs to another cluster.",
-        "`engram ctl lease list` shows the leases; `lease grant` makes one.";
+        "The lease expired or was revoked, or the ID belongs to another cluster.",
+        "`engram ctl lease list` shows the leases; `lease grant` creates one.";
     TooLarge "E-CTL-034" 1 "the request is too large",
         "The value, or the transaction with all its parts, is over the server's --max-request-bytes or --max-txn-ops.",
-        "Split it, or raise the limit at every member.";
-    NoSpace "E-CTL-035" 1 "the database is at its quota",
+        "Split the request, or raise the limit on every member.";
+    NoSpace "E-CTL-035" 1 "the database has reached its quota",
         "A member reached --quota-backend-bytes or --min-free-disk-bytes; until the alarm is cleared only reads and deletes are served.",
         "Compact, defragment, then `engram ctl alarm disarm`; `engram ctl doctor` shows the sizes.";
     Overloaded "E-CTL-036" 1 "the member has too many requests",
         "More requests are waiting than the member admits.",
         "Try again later or spread the load over more endpoints.";
     Corrupt "E-CTL-037" 1 "members disagree about the data",
-        "The alarm CORRUPT is raised: the state of at least one member differs.",
-        "`engram ctl endpoint hashkv --cluster` shows who differs; replace that member with `engram ctl member replace`.";
-    BadRequest "E-CTL-038" 1 "the server refuses the request as it is",
-        "A value is out of its range, or two parts of the request exclude each other.",
-        "The message names what is wrong; nothing was changed.";
+        "The CORRUPT alarm is active: the state of at least one member differs.",
+        "`engram ctl endpoint hashkv --cluster` shows which member differs; replace that member with `engram ctl member replace`.";
+    BadRequest "E-CTL-038" 1 "the server rejected the request as invalid",
+        "A value is out of range, or two parts of the request conflict.",
+        "The error message describes the problem; nothing was changed.";
     MemberNotFound "E-CTL-040" 1 "no such member",
-        "The id or name is not in the member list; ids are hexadecimal and never given again.",
+        "The ID or name is not in the member list; IDs are hexadecimal and never reused.",
         "`engram ctl member list` shows ids and names.";
-    MembersUnfit "E-CTL-041" 1 "the members do not allow this change now",
+    MembersUnfit "E-CTL-041" 1 "the membership cannot be changed in its current state",
         "Too few members are started or connected, a learner already exists, or a URL is in use.",
-        "`engram ctl doctor` shows the quorum's margin; repair what it names, then try again.";
+        "`engram ctl doctor` shows how many members may fail; fix the problems that it reports, then try again.";
     LearnerBehind "E-CTL-042" 1 "the learner is not in sync yet",
         "A learner is promoted only when it has nearly all of the leader's log.",
-        "Wait and try again; `engram ctl member replace` waits and promotes by itself.";
-    NotLeader "E-CTL-043" 1 "leadership cannot be moved like this",
+        "Wait and try again; `engram ctl member replace` waits and promotes automatically.";
+    NotLeader "E-CTL-043" 1 "the leadership cannot be transferred",
         "The endpoint is not the leader, or the target is not a running voting member.",
-        "Give the endpoints of all members; `engram ctl endpoint status --cluster` shows who leads.";
-    QuorumAtRisk "E-CTL-044" 1 "refused: the cluster could lose its quorum",
-        "After this step fewer healthy voting members could be left than a majority.",
-        "Start the members that are down; `engram ctl doctor` names them, and the next steps if they are lost.";
+        "Specify the endpoints of all members; `engram ctl endpoint status --cluster` shows the leader.";
+    QuorumAtRisk "E-CTL-044" 1 "rejected: the cluster could lose its quorum",
+        "This step could leave fewer than a majority of the voting members healthy.",
+        "Start the members that are down; `engram ctl doctor` lists them, and the next steps if they are lost.";
     ReplaceStopped "E-CTL-045" 1 "the replacement is not finished",
-        "The new member did not get in sync in time; nothing is broken, the learner waits.",
-        "Start the new member with the command printed, then run the same `member replace` again, or undo it with --rollback.";
+        "The new member did not catch up in time; nothing is broken, and it remains a learner.",
+        "Start the new member with the printed command, then run the same `member replace` again, or undo it with --rollback.";
     Learner "E-CTL-046" 1 "the endpoint is a learner",
         "A learner serves only its status and serializable reads; nothing was changed.",
         "Add the client URL of a voting member to --endpoints.";
-    SessionLost "E-CTL-050" 1 "the lock's or the election's session ended",
-        "The session's lease expired because it was not renewed in time, so another may hold the lock now.",
-        "Fence what the lock protects by its revision (ETCD_LOCK_REV); give a longer --ttl.";
+    SessionLost "E-CTL-050" 1 "the session of the lock or election has ended",
+        "The session's lease expired because it was not renewed in time, so another client may hold the lock now.",
+        "Use the lock's revision (ETCD_LOCK_REV) as a fencing token for the protected resource; set a longer --ttl.";
     WatchCanceled "E-CTL-051" 5 "the watch was canceled by the server",
         "The start revision is compacted, access was revoked, or the member lost its leader.",
         "Start again from the revision after the last event you saw.";
     Exec "E-CTL-052" 1 "the command to run failed",
-        "The program given after the arguments could not be started or ended with an error.",
-        "Its own output says why; its exit code is passed on where there is one.";
-    Unimplemented "E-CTL-060" 1 "the server does not have this",
-        "It runs an older version, or is behind a proxy.",
+        "The program given after the arguments could not be started, or exited with an error.",
+        "See the program's output for the reason; its exit code, if any, is passed on.";
+    Unimplemented "E-CTL-060" 1 "the server does not implement this request",
+        "The server runs an older version, or is behind a proxy.",
         "`engram ctl endpoint status` shows the server's version.";
-    Unhealthy "E-CTL-061" 1 "not every endpoint answered well",
-        "Those named above are down, have no leader, or have an alarm.",
-        "`engram ctl doctor` looks closer and names the next command.";
-    Server "E-CTL-062" 1 "the server answered with an error",
-        "The message is the server's own.",
-        "The server's log of that time says more.";
+    Unhealthy "E-CTL-061" 1 "some endpoints are unhealthy",
+        "The endpoints listed above are down, have no leader, or have an alarm.",
+        "`engram ctl doctor` runs more checks and suggests the next command.";
+    Server "E-CTL-062" 1 "the server returned an error",
+        "The error message comes from the server.",
+        "See the server's log from that time for details.";
     Damaged "E-CTL-070" 1 "a file is damaged or of the wrong type",
         "A checksum does not match, or the file has another format.",
-        "Take another copy; a member with damaged files is replaced, not repaired.";
+        "Use another copy; a member with damaged files must be replaced, not repaired.";
     Io "E-CTL-071" 6 "reading or writing failed",
         "A file, a terminal or a pipe could not be read or written.",
-        "The message is the operating system's; check path, rights and space.";
+        "The message comes from the operating system; check the path, permissions and free space.";
     InUse "E-CTL-072" 1 "a data directory is in use",
-        "A member runs in it, or another tool works on it; nothing was read or written.",
-        "Stop the member first. While it runs, ask it: `engram ctl endpoint status`, `endpoint hashkv`, `snapshot save`.";
-    EtcdLog "E-CTL-073" 1 "etcd's log cannot be taken over",
-        "The log of etcd's data directory (member/wal) is damaged, lacks files, or is not of the database beside it; nothing was written.",
+        "A running member or another tool is using the directory; nothing was read or written.",
+        "Stop the member first. While it runs, query it instead: `engram ctl endpoint status`, `endpoint hashkv`, `snapshot save`.";
+    EtcdLog "E-CTL-073" 1 "etcd's write-ahead log cannot be imported",
+        "The log of etcd's data directory (member/wal) is damaged, lacks files, or does not belong to the database next to it; nothing was written.",
         "Use the data directory of another member, or a snapshot; or start etcd once on a copy of the directory: it reports the same error or repairs the log.";
-    OtherData "E-CTL-080" 1 "the target of a copy holds something else",
-        "It has keys that the source does not have, or somebody else writes to it.",
+    OtherData "E-CTL-080" 1 "the target of the copy holds other data",
+        "The target has keys that the source does not have, or another client writes to it.",
         "Copy into an empty cluster, or use --replace to delete keys that the source lacks, or recreate the target with `engram util import`.";
-    CopyDiffers "E-CTL-081" 1 "the copy is not finished, or not equal",
-        "The source compacted what was not copied yet, or both sides differ in the end.",
+    CopyDiffers "E-CTL-081" 1 "the copy is incomplete or differs from the source",
+        "The source compacted revisions that were not copied yet, or the final comparison found differences.",
         "Run the same command again: it copies only the differences. If the source is compacted often, stop its writers first.";
 }
 
@@ -280,18 +280,18 @@ pub(crate) fn of_status(code: Code, message: &str) -> Id {
 pub fn errors_page() -> String {
     let mut page = String::from(
         "# Errors of the tools\n\n\
-         What `engram ctl`, `util` and `bench` print when something is wrong: the id, the cause \
-         and the next step.\nIds are never given to another error. Generated from \
+         `engram ctl`, `util` and `bench` report each error with the ID, the cause \
+         and the next step.\nAn ID is never reused for another error. Generated from \
          `cluster-tools/src/catalogue.rs`.\n\n\
          ## Exit codes\n\n\
          | code | meaning |\n|---|---|\n\
-         | 0 | done |\n| 1 | the server refused, or an error of the cluster |\n\
+         | 0 | done |\n| 1 | the request was rejected, or a cluster error |\n\
          | 2 | no connection, no leader, or the login failed |\n\
-         | 3 | the text on standard input makes no sense |\n\
-         | 4 | not offered |\n| 5 | interrupted by the server |\n| 6 | input or output failed |\n\
-         | 128 | the command line makes no sense |\n\n\
-         `engram ctl doctor` ends with 0 (well), 1 (warnings) or 2 (something needs you now); `ctl \
-         lock` and `ctl watch` with a command to run\nend with that command's code.\n\n\
+         | 3 | the text on standard input is invalid |\n\
+         | 4 | unsupported |\n| 5 | interrupted by the server |\n| 6 | input or output failed |\n\
+         | 128 | the command line is invalid |\n\n\
+         `engram ctl doctor` exits with 0 (healthy), 1 (warnings) or 2 (urgent problems); `ctl \
+         lock` and `ctl watch` with a command to run\nexit with that command's code.\n\n\
          ## Ids\n\n",
     );
     for entry in TABLE {

@@ -35,16 +35,16 @@ Usage: engram <command> [flags]
   apiserver    serve the Kubernetes API over any etcd v3; takes kube-apiserver's flags
   controllers  run controllers, scheduler and simulated nodes against a Kubernetes API
   node         make this machine a node that runs containers (the first: dev --containers)
-  ctl          everything etcdctl does against a running store, and top, doctor, member replace
-  util         look into a data directory of a stopped member
-  bench        measure a running store
+  ctl          all etcdctl commands for a running store, plus top, doctor, member replace
+  util         inspect the data directory of a stopped member
+  bench        benchmark a running store
   completions  print a completion script: bash, zsh or fish
-  man          print the man page, or write all pages to a folder
+  man          print the man page, or write all pages to a directory
   version      print the versions
 
-Each command explains itself with --help. Called by the name `etcd`, `kube-apiserver` or
+Run a command with --help for details. When invoked as `etcd`, `kube-apiserver` or
 `kube-controller-manager`, it is `engram server`, `engram apiserver` or `engram controllers`;
-called `etcdctl` or `etcdutl`, it is `engram ctl` or `engram util` and answers as those do.
+as `etcdctl` or `etcdutl`, it is `engram ctl` or `engram util` with those tools' output.
 ";
 
 /// Prints the help.

@@ -89,7 +89,7 @@ fn tree() -> Command {
         .subcommand(Command::new("completions").about("Print a completion script").arg(shell))
         .subcommand(
             Command::new("man")
-                .about("Print the man page, or write all pages to a folder")
+                .about("Print the man page, or write all pages to a directory")
                 .arg(Arg::new("DIR")),
         )
         .subcommand(Command::new("version").about("Print the versions"))

@@ -155,7 +155,7 @@ mod tests {
         let root = concat!(env!("CARGO_MANIFEST_DIR"), "/../proto/messages/proto");
         let names = ["kv", "watch", "lease", "cluster", "maintenance", "auth", "lock", "election"];
         let files: Vec<String> = names.iter().map(|name| format!("etcd/{name}.proto")).collect();
-        let set = protox::compile(&files, [root]).expect("our own files compile");
+        let set = protox::compile(&files, [root]).expect("the proto files compile");
         let mut described = BTreeSet::new();
         for file in &set.file {
             for service in &file.service {

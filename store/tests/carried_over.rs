@@ -132,7 +132,7 @@ fn an_empty_row_raises_the_revision_and_is_no_key_of_a_client() {
     rows.push((name, Vec::new()));
     let reader = imported(&rows, &head).expect("etcdutl writes such a row").reader();
     assert_eq!(reader.revision(), Revision(1000));
-    let keys = reader.range(&everything(0)).expect("the present").kvs.len();
+    let keys = reader.range(&everything(0)).expect("reads the latest").kvs.len();
     assert_eq!(keys, 3, "a, b and d");
 }
 
@@ -152,7 +152,7 @@ fn rows_that_no_store_wrote_are_refused() {
     for (name, value) in odd {
         let mut rows = rows.clone();
         rows.push((name.to_vec(), value.to_vec()));
-        let refused = imported(&rows, &head).err().expect("no store wrote it");
+        let refused = imported(&rows, &head).err().expect("the row is malformed");
         assert!(matches!(refused, StorageError::Damaged(_)), "{value:02x?}: {refused}");
     }
 }

@@ -23,7 +23,7 @@ struct BeforeRead(Arc<Mutex<Option<ReadHook>>>);
 impl EngineHooks for BeforeRead {
     fn before_read(&self, space: Space) {
         if space == Space::KeyValues {
-            let hook = self.0.lock().expect("deeds do not panic").take();
+            let hook = self.0.lock().expect("hooks do not panic").take();
             hook.into_iter().for_each(|hook| hook());
         }
     }
@@ -46,7 +46,7 @@ fn reader(compacted: i64) -> Reader {
         session.apply(vec![Request::Compaction(compaction)]);
         while session.compact_step(1) != CompactProgress::Idle {}
     };
-    *before_read.0.lock().expect("nobody panicked") = Some(Box::new(hook));
+    *before_read.0.lock().expect("lock is not poisoned") = Some(Box::new(hook));
     reader
 }
 
@@ -64,7 +64,7 @@ fn is_compacted<T>(result: Result<T, ReadError>, at: i64) -> bool {
 
 #[test]
 fn a_range_of_the_present_is_made_again() {
-    let range = reader(7).range(&both(0)).expect("the present is always there");
+    let range = reader(7).range(&both(0)).expect("the latest revision exists");
     let values: Vec<_> = range.kvs.iter().map(|kv| kv.decode().expect("encoded").value).collect();
     assert_eq!(values, ["3", "3"]);
     assert_eq!(range.header.map(|header| header.revision), Some(7));
@@ -124,7 +124,7 @@ fn a_hash_of_the_past_is_refused_and_one_of_the_present_made_again() {
     }
     for compacted in [5, 7] {
         let reader = reader(compacted);
-        let hash = reader.hash_kv(Revision(0)).expect("the present is always there");
+        let hash = reader.hash_kv(Revision(0)).expect("the latest revision exists");
         assert_eq!((hash.compact_revision, hash.hash_revision), (Revision(compacted), Revision(7)));
         assert_eq!(reader.hash_kv(Revision(0)).expect("as before"), hash);
     }

@@ -183,7 +183,7 @@ fn damaged_rows_do_not_open() {
         memory.write(batch).expect("memory works");
         Store::open(memory, StoreOptions::default()).map(drop)
     };
-    spoil(&|_| ()).expect("an unspoiled store opens");
+    spoil(&|_| ()).expect("an intact store opens");
     let name = |main: u8| [&[0; 7], &[main, b'_'][..], &[0; 8]].concat();
     let spoiled: [&dyn Fn(&mut WriteBatch); 6] = [
         &|batch| batch.put(Space::Meta, &b"state"[..], &b"\x01....garbage"[..]),
@@ -213,9 +213,9 @@ fn readers_beside_compaction_see_whole_moments() {
             let (reader, done) = (reader.clone(), &done);
             scope.spawn(move || {
                 while !done.load(Ordering::Relaxed) {
-                    let range = reader.range(&everything(0)).expect("the present is always there");
+                    let range = reader.range(&everything(0)).expect("the latest revision exists");
                     assert_eq!((range.kvs.len(), range.count), (50, 50));
-                    let revision = range.header.expect("answers have one").revision;
+                    let revision = range.header.expect("responses have a header").revision;
                     match reader.range(&everything(revision)) {
                         Ok(again) => assert_eq!(again.kvs, range.kvs),
                         Err(ReadError::Compacted { compact_revision }) => {

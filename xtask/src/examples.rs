@@ -263,7 +263,7 @@ impl PageRun {
         } else {
             let printed = output.whole(&child, time_max)?;
             let status = child.wait()?;
-            ensure!(status.success(), "ended with {status} and printed:\n{printed}");
+            ensure!(status.success(), "exited with {status} and printed:\n{printed}");
             printed
         };
         match &block.prints {
@@ -435,7 +435,7 @@ impl Output {
                 Err(RecvTimeoutError::Disconnected) => return Ok(printed),
                 Err(RecvTimeoutError::Timeout) => {
                     signal_group(child, "-KILL");
-                    bail!("did not end in {time_max:?}; it printed:\n{printed}");
+                    bail!("did not finish in {time_max:?}; it printed:\n{printed}");
                 }
             }
         }
@@ -446,7 +446,7 @@ impl Output {
 fn matches(expected: &str, printed: &str) -> Result<()> {
     let expected: Vec<&str> = expected.trim_end().lines().map(str::trim_end).collect();
     let lines: Vec<&str> = printed.trim_end().lines().map(str::trim_end).collect();
-    ensure!(lines_match(&expected, &lines), "the page shows other output than this:\n{printed}");
+    ensure!(lines_match(&expected, &lines), "the output differs from the page:\n{printed}");
     Ok(())
 }
 

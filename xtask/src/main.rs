@@ -3,7 +3,7 @@
 //! It knows the layout of the repository and the commands of its suites. It must not know what a
 //! suite checks: a suite is a command whose last output line is `suite <name>: <p> passed, <f>
 //! failed`.
-#![expect(clippy::print_stdout, reason = "a program for terminals: what it says, it prints")]
+#![expect(clippy::print_stdout, reason = "a command-line tool prints its results")]
 
 mod examples;
 mod facts;
@@ -20,14 +20,14 @@ cargo xtask <command>
 
   tidy            dependencies, owners, limits, forbidden calls, documents
   check           formatting, tidy, clippy, and the tests that need only the build
-  test            that, all other Rust tests, and a sample of the suites
+  test            `check`, all other Rust tests, and a sample of the suites
   long [--fresh] [PART...]
                   everything, or suites by part number or name; `long list` lists them
   release-check [PART...]
                   the suites of a release, on ENGRAM_BIN and ENGRAM_DIST
-  fix             formatting, the lints that mend themselves, generated documents
-  generate        write the generated parts of the documents anew
-  facts           write the facts of Kubernetes anew; needs Go
+  fix             formatting, automatic lint fixes, generated documents
+  generate        regenerate the generated parts of the documents
+  facts           regenerate the Kubernetes fact files; needs Go
   wrap [FOLDER]   wrap the comments that are too wide
   readme [PAGE]   run the command blocks of the documents against bin/engram
                   (--sandbox: of the pages that start containers)
@@ -35,7 +35,7 @@ cargo xtask <command>
   planted [--unit-tests] [BUG...]
                   bugs in a copy of the source: the simulation finds them, unit tests do not
   jepsen [ROUNDS] crash rounds against real members
-  bench           Engram beside the real etcd, one table
+  bench           benchmark Engram against etcd
 ";
 
 fn main() -> ExitCode {

@@ -41,7 +41,7 @@ pub(crate) fn run(root: &Path, target: &Path, arguments: &[String]) -> Result<bo
     let by_unit_tests = match &options[..] {
         [] => false,
         [option] if *option == "--unit-tests" => true,
-        _ => anyhow::bail!("the one option is --unit-tests, not {options:?}"),
+        _ => anyhow::bail!("the only option is --unit-tests, not {options:?}"),
     };
     let all = PlantedBug::all(root)?;
     for name in &names {
@@ -142,7 +142,7 @@ mod tests {
         for bug in &bugs {
             let has_unit_tests =
                 |file: &str| UNIT_TESTS.iter().any(|(folder, _)| file.starts_with(folder));
-            assert!(bug.files().all(has_unit_tests), "{} lies where no unit test is", bug.name);
+            assert!(bug.files().all(has_unit_tests), "{} is in a crate without unit tests", bug.name);
         }
     }
 

@@ -116,7 +116,7 @@ impl LoadThread {
 }
 
 fn ended() -> ToolError {
-    ToolError::Unhealthy("a client ended".to_owned())
+    ToolError::Unhealthy("a client stopped unexpectedly".to_owned())
 }
 
 /// Runs one load thread: opens its connections and drives their clients until the measurement
@@ -190,7 +190,7 @@ async fn drive(mut worker: Worker, phase: Arc<AtomicU8>, to_the_end: bool) -> Ta
 impl Tally {
     fn new() -> Self {
         let latencies = Histogram::new_with_bounds(1, LATENCY_NS_MAX, 3)
-            .expect("the bounds are in order and three digits are allowed");
+            .expect("the histogram's bounds and precision are valid");
         Self { operations: 0, errors: 0, first_error: None, latencies }
     }
 

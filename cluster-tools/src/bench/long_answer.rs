@@ -45,7 +45,7 @@ pub(super) async fn length(
     let length = start.try_into().ok().map(|[_, length @ ..]: [u8; HEAD_BYTES]| length);
     match length.map(|length| u64::from(u32::from_be_bytes(length))) {
         Some(length) if length + HEAD_BYTES as u64 == bytes => Ok(length),
-        _ => Err(Status::data_loss(format!("an answer of {bytes} bytes is not one message"))),
+        _ => Err(Status::data_loss(format!("a response of {bytes} bytes is not one message"))),
     }
 }
 

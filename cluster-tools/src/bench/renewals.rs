@@ -28,7 +28,7 @@ impl Renewals {
         let request = LeaseGrantRequest { ttl: TTL_S, ..LeaseGrantRequest::default() };
         let id = client.lease_grant(request).await?.into_inner().id;
         let (requests, waiting) = mpsc::channel(1);
-        requests.try_send(LeaseKeepAliveRequest { id }).expect("the channel has room for one");
+        requests.try_send(LeaseKeepAliveRequest { id }).expect("the channel has capacity for one");
         let answers = client.lease_keep_alive(ReceiverStream::new(waiting)).await?.into_inner();
         let mut renewals = Self { id, requests, answers };
         renewals.answer().await?;
@@ -53,5 +53,5 @@ impl Renewals {
 }
 
 fn closed() -> Status {
-    Status::unavailable("the server closed the stream of renewals")
+    Status::unavailable("the server closed the keep-alive stream")
 }

@@ -85,7 +85,7 @@ impl OpenStream {
         for _ in 0..watchers {
             let request_union = Some(RequestUnion::CreateRequest(create.clone()));
             let request = WatchRequest { request_union };
-            requests.try_send(request).expect("the channel has room for all of them");
+            requests.try_send(request).expect("the channel has capacity for all requests");
         }
         let mut client = Grpc::new(channel).max_decoding_message_size(usize::MAX);
         client.ready().await.map_err(|error| ToolError::Unhealthy(error.to_string()))?;
@@ -96,7 +96,7 @@ impl OpenStream {
         let mut created = 0;
         while created < watchers {
             let answer = answers.message().await?.ok_or_else(|| {
-                ToolError::Unhealthy("the server closed the stream of watchers".to_owned())
+                ToolError::Unhealthy("the server closed the watch stream".to_owned())
             })?;
             created += usize::from(answer.created);
         }

@@ -452,7 +452,7 @@ fn range_text(permission: &Permission, text: impl Fn(&[u8]) -> String) -> String
 
 fn permissions_table(role: &str, all: &[Permission]) -> String {
     if role == "root" && all.is_empty() {
-        return "root may do everything\n".to_owned();
+        return "root has all permissions\n".to_owned();
     }
     let mut table = Table::new(&["MAY", "KEYS"]);
     for permission in all {

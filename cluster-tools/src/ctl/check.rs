@@ -201,7 +201,7 @@ async fn perf(global: &Global, load: &CheckOptions, prefix: &str) -> Result<(), 
                 .into(),
         )?;
     } else {
-        show::line(format!("throughput  {:.0} writes/s of {pace} asked for", figures.per_s))?;
+        show::line(format!("throughput  {:.0} writes/s, the target is {pace}", figures.per_s))?;
         show::line(format!("slowest     {:.6} s, at most {SLOWEST_MAX_S} s", figures.slowest_s))?;
         show::line(format!("spread      {:.6} s, at most {SPREAD_MAX_S} s", figures.spread_s))?;
         passed.iter().try_for_each(|why| show::line(format!("FAIL: {why}")))?;
@@ -330,7 +330,7 @@ impl Figures {
             why.push("slowest request took too long".to_owned());
         }
         if self.spread_s > SPREAD_MAX_S {
-            why.push("spread too wide".to_owned());
+            why.push("standard deviation too high".to_owned());
         }
         why
     }

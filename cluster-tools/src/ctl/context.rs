@@ -146,7 +146,7 @@ pub(crate) fn run(output: &Output, verb: ContextVerb, given: CtlContext) -> Resu
             contexts.named(&name, &path)?;
             contexts.current = Some(name.clone());
             contexts.save(&path)?;
-            output.say(|| named("current", &name), || format!("context {name} is used now"))
+            output.say(|| named("current", &name), || format!("switched to context {name}"))
         }
         ContextVerb::Set(Set { name, current }) => {
             if name.is_empty() {
@@ -184,7 +184,7 @@ impl CtlContext {
             return Err(ToolError::Usage("a context needs --endpoints".to_owned()));
         }
         if given.user.as_ref().is_some_and(|user| user.contains(':')) {
-            let text = "give the user's name alone: a context never holds a password";
+            let text = "specify only the user name: a context never stores a password";
             return Err(ToolError::Usage(text.to_owned()));
         }
         let absolute = |path: Option<PathBuf>| path.map(std::path::absolute).transpose();
@@ -272,7 +272,7 @@ mod tests {
     fn a_password_does_not_get_into_a_context() {
         let mut context = CtlContext { endpoints: vec!["a:1".into()], ..CtlContext::default() };
         let given = CtlContext { user: Some("root:secret".into()), ..CtlContext::default() };
-        let error = context.change(given).expect_err("refused");
+        let error = context.change(given).expect_err("rejected");
         assert!(!error.to_string().contains("secret"));
     }
 }

@@ -213,7 +213,7 @@ fn unhealthy_unless(well: bool, failed: usize) -> Result<(), ToolError> {
     if well {
         return Ok(());
     }
-    Err(ToolError::Unhealthy(format!("{failed} endpoint(s) did not answer well")))
+    Err(ToolError::Unhealthy(format!("{failed} endpoint(s) failed to respond")))
 }
 
 fn unsigned(size: i64) -> u64 {
@@ -271,7 +271,7 @@ fn status_table(found: &[(&String, pb::StatusResponse)], names: &MemberNames) ->
             names.cell(member),
         ]);
     }
-    table.text("no endpoint answered")
+    table.text("no endpoint responded")
 }
 
 /// Returns a member's role: leader, follower or learner, or "no leader" if it knows of none.
@@ -366,7 +366,7 @@ async fn hash_kv(global: &Global, targets: &[String], revision: i64) -> Result<(
                 ];
                 table.row(std::iter::once((*endpoint).clone()).chain(figures).collect());
             }
-            table.text("no endpoint answered")
+            table.text("no endpoint responded")
         },
     )?;
     last.map_or(Ok(()), Err)

@@ -257,7 +257,7 @@ impl KeepAliveStream {
 }
 
 fn ended() -> Status {
-    Status::unavailable("the stream of renewals ended")
+    Status::unavailable("the keep-alive stream ended")
 }
 
 fn lost() -> ToolError {

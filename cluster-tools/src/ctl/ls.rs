@@ -93,7 +93,7 @@ fn table(output: &Output, ls: &Ls, is_cut: bool, total: i64, entries: &[ListingE
     }
     let mut text = table.text(&format!("no key begins with {:?}", ls.prefix));
     if is_cut {
-        text.push_str(&format!("… cut at {} lines (--limit)\n", ls.limit));
+        text.push_str(&format!("… truncated at {} lines (--limit)\n", ls.limit));
     }
     text.push_str(&format!("{total} keys\n"));
     text

@@ -193,7 +193,7 @@ pub(crate) async fn downgrade(global: &Global, verb: Downgrade) -> Result<(), To
 pub(crate) async fn snapshot(global: &Global, verb: SnapshotVerb) -> Result<(), ToolError> {
     let SnapshotVerb::Save { file } = verb;
     if global.endpoints.len() > 1 {
-        let text = "a snapshot is taken from one member: give one endpoint";
+        let text = "a snapshot is taken from one member: specify one endpoint";
         return Err(ToolError::Usage(text.to_owned()));
     }
     let beside = PathBuf::from(format!("{}.part", file.display()));
@@ -247,7 +247,7 @@ async fn save(global: &Global, beside: &PathBuf) -> Result<(u64, String), ToolEr
     // Compat: a snapshot is a database whose size is a multiple of 512 bytes, followed by a
     // SHA-256.
     if size % 512 != 32 {
-        let text = format!("the snapshot has no checksum behind it ({size} bytes): it was cut off");
+        let text = format!("the snapshot has no trailing checksum ({size} bytes): it is truncated");
         return Err(ToolError::Damaged(text));
     }
     Ok((size, version))

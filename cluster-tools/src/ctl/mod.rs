@@ -57,7 +57,7 @@ const ABOUT_VERSION: &str = env!("CARGO_PKG_VERSION");
     disable_version_flag = true,
     infer_subcommands = true,
     disable_help_subcommand = false,
-    after_help = "Exit codes and errors: docs/reference/errors.md. Every flag has a variable: \
+    after_help = "Exit codes and errors: docs/reference/errors.md. Every flag has an environment variable: \
                   --endpoints is ETCDCTL_ENDPOINTS."
 )]
 struct Ctl {

@@ -52,7 +52,7 @@ pub(crate) fn first_line() -> Result<String, ToolError> {
     if std::io::stdin().lock().read_line(&mut line)? == 0 {
         return Err(ToolError::of(
             Id::Password,
-            "no terminal to ask on, and standard input is empty",
+            "no terminal for the prompt, and standard input is empty",
         ));
     }
     Ok(line.trim_end_matches(['\r', '\n']).to_owned())

@@ -46,7 +46,7 @@ pub(crate) fn ends(
     from_key: bool,
 ) -> Result<(Vec<u8>, Vec<u8>), ToolError> {
     if usize::from(prefix) + usize::from(from_key) + usize::from(range_end.is_some()) > 1 {
-        let text = "RANGE_END, --prefix and --from-key exclude each other";
+        let text = "RANGE_END, --prefix and --from-key are mutually exclusive";
         return Err(ToolError::Usage(text.to_owned()));
     }
     // Compat: etcd rejects an empty key, so a range over all keys starts at the smallest key, `\0`.

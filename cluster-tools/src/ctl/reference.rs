@@ -10,40 +10,40 @@ All commands of etcdctl 3.7, and some more for operators. It uses only the publi
 so it works with every etcd v3 endpoint. Generated from the command tree in
 `cluster-tools/src/ctl`.
 
-- A command line of etcdctl means the same here. `-o simple`, `-o json`, `-o fields` and
+- An etcdctl command line has the same meaning here. `-o simple`, `-o json`, `-o fields` and
   `-o protobuf` print what etcdctl prints, so scripts keep working. The default is a table, and
   `-o yaml` is also available.
 - Unlike etcdctl, `defrag`, `compaction`, `auth enable` and `auth disable` honour `-o json`, and
   `fields` and `protobuf` always print the whole response.
 - A command that outlives its token (`lock`, `elect`, `lease keep-alive`, `watch`, `top`,
-  `make-mirror`, `migrate --follow`) logs in again by itself, once for each refusal.
-- `lease timetolive` and `lease keep-alive` of a lease that is gone end with 1, so that scripts
+  `make-mirror`, `migrate --follow`) logs in again automatically, once per rejected request.
+- `lease timetolive` and `lease keep-alive` exit with 1 if the lease is gone, so that scripts
   notice it.
-- Called by the name `etcdctl`, the program takes etcdctl's place: `simple` is the default format,
-  a lease that is gone ends those two commands with 0, and a context counts only when it is named.
-- A command line that makes no sense ends with 128, also where etcdctl ends with 1 (flags and
+- When invoked as `etcdctl`, the program acts as etcdctl: `simple` is the default format,
+  those two commands exit with 0 if the lease is gone, and a context applies only if it is named.
+- An invalid command line exits with 128, even where etcdctl exits with 1 (flags and
   commands that it does not know).
 - Keys and values cannot control the terminal: control bytes are shown as `\\x1b`, or all bytes with
-  `--hex`. Raw bytes come out with `-o simple` into a pipe, and with `--print-value-only`.
-- A flag beats its `ETCDCTL_*` variable, and both beat the context (`engram ctl context`), whose
+  `--hex`. Raw bytes are printed with `-o simple` into a pipe, and with `--print-value-only`.
+- A flag overrides its `ETCDCTL_*` variable. Both override the context (`engram ctl context`), whose
   file is `~/.config/engram/contexts.json` or `ENGRAM_CONTEXTS`, with mode 0600 and never a
   password.
-- `--user NAME` asks for the password without showing it; scripts set `ETCDCTL_PASSWORD`.
-- Of several endpoints, the first that serves is used. Learners and members that are silent or
+- `--user NAME` prompts for the password without showing it; scripts set `ETCDCTL_PASSWORD`.
+- The first usable endpoint is chosen. Learners and members that do not respond or
   have no leader are skipped. A read, the renewal of a lease, `watch`, `lock`, `elect` and
-  `make-mirror` move on within 2 s if their endpoint falls silent. A write is never sent twice.
+  `make-mirror` fail over within 2 s if their endpoint stops responding. A write is never sent twice.
 - MEMBER, OLD and TARGET are a member's name, or its id in hexadecimal.
 - Errors have an id, a cause and a next step: [errors](errors.md).
 
 ## What `doctor` checks
 
-Each check ends as `ok`, `warning` or `bad`, or as `skipped` if no member could be asked or has the
+Each check reports `ok`, `warning` or `bad`, or `skipped` if no member is reachable or has the
 metric. A skipped check does not change the [exit code](errors.md#exit-codes).
 
 | check | complains when |
 |---|---|
 | `members`, `learners` | a member does not respond at its client URL, or is a learner |
-| `quorum`, `leader` | no further voter may be lost, or the members do not name the same leader |
+| `quorum`, `leader` | no further voter may be lost, or the members disagree about the leader |
 | `reads` | a voter fails a linearizable read, or takes over 1 s |
 | `links` | a member cannot reach another, or this machine reaches only some peer ports |
 | `lag` | a member is 1,000 entries or over 1 s behind |

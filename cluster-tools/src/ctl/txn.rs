@@ -154,9 +154,9 @@ fn simple(output: &Output, answer: &TxnResponse) -> Vec<u8> {
 fn table(output: &Output, answer: &TxnResponse) -> String {
     let revision = answer.header.map_or(0, |header| header.revision);
     let held = if answer.succeeded {
-        "the compares hold: SUCCESS requests were run"
+        "all comparisons are true: SUCCESS requests were run"
     } else {
-        "a compare does not hold: FAILURE requests were run"
+        "a comparison is false: FAILURE requests were run"
     };
     let mut text = format!("{held}, revision {revision}\n");
     for (at, response) in answer.responses.iter().enumerate() {

@@ -95,7 +95,7 @@ async fn interactive(global: &Global, default_key: Option<String>) -> Result<(),
         tokio::select! {
             line = lines.recv() => {
                 let Some(line) = line else {
-                    let text = "standard input ended, and with it the interactive watch";
+                    let text = "the interactive watch stopped at the end of its input";
                     return Err(ToolError::of(Id::Input, text));
                 };
                 match understand(&line, default_key.as_ref()) {
@@ -148,7 +148,7 @@ fn understand(line: &str, default_key: Option<&String>) -> Result<RequestUnion, 
             watch.key = watch.key.or_else(|| default_key.cloned());
             watch.request().map(RequestUnion::CreateRequest).map_err(|error| error.to_string())
         }
-        Err(_) => Err("only `watch [flags] KEY [END]` and `progress` are understood".to_owned()),
+        Err(_) => Err("only `watch [flags] KEY [END]` and `progress` are supported".to_owned()),
     }
 }
 
@@ -172,7 +172,7 @@ fn canceled(answer: &WatchResponse) -> ToolError {
     let text = if answer.compact_revision > 0 {
         format!(
             "watch was canceled (etcdserver: mvcc: required revision has been compacted); the \
-             oldest revision to be had is {}",
+             oldest available revision is {}",
             answer.compact_revision
         )
     } else {

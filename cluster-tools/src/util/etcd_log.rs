@@ -86,7 +86,7 @@ impl EtcdLog {
         let last = tail.last_index.max(self.snapshot_index());
         if last < applied {
             return Err(other(format!(
-                "the log ends with entry {last}, the database has {applied} of them"
+                "the log ends with entry {last}, but the database has applied {applied}"
             )));
         }
         let voters = contents.members.iter().filter(|member| !member.is_learner);

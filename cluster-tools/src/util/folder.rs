@@ -54,7 +54,7 @@ pub(super) fn hold(
     let member = data_dir.join("member");
     if !member.join("state").is_dir() {
         let what = match member.join("snap/db").is_file() {
-            true => "is a data directory of etcd: `engram util import` takes it over",
+            true => "is a data directory of etcd: use `engram util import` to import it",
             false => "is not a member's data directory: it has no member/state",
         };
         return Err(ToolError::Damaged(format!("{} {what}", data_dir.display())));

@@ -60,8 +60,8 @@ impl LaterEntries {
         });
         let given_up = (self.given_up > 0).then(|| {
             format!(
-                "{} entries after {until} are left out: this member alone does not know whether \
-                 they were committed. The directory of another member may have them as such",
+                "{} entries after {until} are skipped: this member's log does not show whether \
+                 they were committed. Another member's directory may have them as committed",
                 self.given_up
             )
         });

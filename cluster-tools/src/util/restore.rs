@@ -121,8 +121,8 @@ fn restore(
     let restored = raft::restored(&plan).map_err(|error| ToolError::Usage(error.to_string()))?;
     let history = open()?;
     if bump.bump_revision > 0 && !history.later.commands.is_empty() {
-        let text = "--bump-revision: etcd's database is behind its log here: import without it, save \
-                    a snapshot, and restore that with it";
+        let text = "--bump-revision: etcd's database is behind its log: import without the flag, save \
+                    a snapshot, and restore it with the flag";
         return Err(ToolError::Usage(text.to_owned()));
     }
     let data_dir = identity.data_dir();

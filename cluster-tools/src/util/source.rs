@@ -138,7 +138,7 @@ fn member_and_database(path: &Path) -> Result<(PathBuf, PathBuf), ToolError> {
         }
     }
     let what = match path.join("member/state").is_dir() {
-        true => "is a data directory of Engram already: nothing is to be imported",
+        true => "is already an Engram data directory: there is nothing to import",
         false => "is not an etcd data directory: it has no member/snap/db",
     };
     Err(ToolError::Damaged(format!("{} {what}", path.display())))

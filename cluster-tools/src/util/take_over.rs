@@ -105,5 +105,5 @@ fn voters<'a>(
 }
 
 fn refused(plan: &TakeOver<'_>, why: &str) -> ToolError {
-    ToolError::Usage(format!("{} cannot be taken over at a start: {why}", plan.from.display()))
+    ToolError::Usage(format!("{} cannot be taken over at startup: {why}", plan.from.display()))
 }

@@ -29,7 +29,7 @@ pub(crate) enum Login {
 impl std::fmt::Debug for Login {
     fn fmt(&self, out: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         out.write_str(match self {
-            Self::Nobody => "Nobody",
+            Self::Nobody => "Anonymous",
             Self::Password { .. } => "Password",
             Self::Token(_) => "Token",
         })
@@ -77,7 +77,7 @@ impl Credentials {
 
     fn keep(&self, token: &str) -> Result<(), ToolError> {
         let mut token = HeaderValue::try_from(token)
-            .map_err(|_| ToolError::of(Id::NoUser, "the token holds bytes no header may have"))?;
+            .map_err(|_| ToolError::of(Id::NoUser, "the token is not a valid header value"))?;
         token.set_sensitive(true);
         *self.token.write().unwrap_or_else(PoisonError::into_inner) = Some(token);
         Ok(())

@@ -38,7 +38,7 @@ pub(crate) async fn get(
     let asked = ask(dialing, &address, path);
     let answer = tokio::time::timeout(deadline, asked)
         .await
-        .map_err(|_| failed(format!("no answer to GET {path} in time")))?
+        .map_err(|_| failed(format!("GET {path} timed out")))?
         .map_err(|error| failed(innermost(&error)))?;
     let text = String::from_utf8_lossy(&answer);
     let (head, body) = text.split_once("\r\n\r\n").unwrap_or((&text, ""));

@@ -66,7 +66,7 @@ impl Files {
                 builder.with_client_cert_resolver(Arc::new(SingleCertAndKey::from(pair)))
             }
             _ => {
-                let text = "--cert and --key are given together or not at all";
+                let text = "--cert and --key must be specified together";
                 return Err(ToolError::of(Id::TlsFiles, text));
             }
         };

@@ -11,9 +11,9 @@ use crate::component::flags::{Flag, GivenFlags, works};
 pub(crate) const ADMISSION_FLAGS: &[Flag] = &[
     works(
         "enable-admission-plugins",
-        "NodeRestriction, besides the plugins that run anyway; any other name causes a warning",
+        "NodeRestriction, in addition to the default plugins; any other name causes a warning",
     ),
-    works("disable-admission-plugins", "plugins that do not run; NamespaceLifecycle always does"),
+    works("disable-admission-plugins", "plugins to disable; NamespaceLifecycle always runs"),
     works(
         "admission-control-config-file",
         "plugin configuration: the defaults and exemptions of PodSecurity; settings for other \
@@ -61,7 +61,7 @@ pub(crate) fn read(given: &mut GivenFlags, options: &mut Options) -> Result<(), 
             options.node_restriction = true;
         } else if name != ALWAYS_ON && !ON.contains(&name.as_str()) {
             given.warnings.push(format!(
-                "--enable-admission-plugins={name} is NOT ENFORCED: there is no such plugin here"
+                "--enable-admission-plugins={name} is NOT ENFORCED: Engram has no such plugin"
             ));
         }
     }

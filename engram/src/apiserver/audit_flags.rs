@@ -12,25 +12,25 @@ use crate::logging::file::LogFile;
 
 /// The table of audit log flags.
 pub(crate) const AUDIT_FLAGS: &[Flag] = &[
-    works("audit-policy-file", "which requests are recorded, and how much of each"),
+    works("audit-policy-file", "the policy that selects which requests are recorded, and in how much detail"),
     works(
         "audit-log-path",
-        "where they are recorded, one JSON object per line; - for standard output",
+        "the audit log file, with one JSON object per line; - for standard output",
     ),
     works(
         "audit-log-maxsize",
         "the size in megabytes at which the file is rotated (100); 0: never",
     ),
     works("audit-log-maxbackup", "how many rotated files are kept (100); 0: all"),
-    works("audit-log-maxage", "for how many days they are kept (366); 0: for ever"),
-    works("audit-log-compress", "whether they are compressed").switch(),
+    works("audit-log-maxage", "how many days rotated files are kept (366); 0: forever"),
+    works("audit-log-compress", "whether rotated files are compressed").switch(),
     works("audit-log-format", "json"),
     works("audit-log-version", "audit.k8s.io/v1"),
     works(
         "audit-log-mode",
-        "blocking (default): answers wait until their event is written, for 5 s at most; \
-         blocking-strict: what cannot be recorded is refused; batch: nothing waits, and events \
-         that find no room in 64 MiB are lost",
+        "blocking (default): responses wait until their event is written, for 5 s at most; \
+         blocking-strict: requests that cannot be recorded fail; batch: nothing waits, and events \
+         that overflow a 64 MiB buffer are lost",
     ),
 ];
 
@@ -40,7 +40,7 @@ const MEGABYTE: u64 = 1024 * 1024;
 pub(crate) fn open(given: &mut GivenFlags) -> Result<Option<Arc<AuditLog>>, String> {
     for (name, only) in [("audit-log-format", "json"), ("audit-log-version", "audit.k8s.io/v1")] {
         if let Some(other) = given.last(name).filter(|value| *value != only) {
-            return Err(format!("invalid argument {other:?} for --{name}: only {only} is written"));
+            return Err(format!("invalid argument {other:?} for --{name}: only {only} is supported"));
         }
     }
     let mode = match given.last("audit-log-mode") {

@@ -92,7 +92,7 @@ mod tests {
 
     #[test]
     fn a_mode_that_is_not_there_is_refused() {
-        let fault = read(&["Webhook".to_owned()], None).expect_err("it is not there");
+        let fault = read(&["Webhook".to_owned()], None).expect_err("unsupported mode");
         assert_eq!(fault, "authorization-mode Webhook is not supported: use RBAC");
     }
 

@@ -8,43 +8,43 @@ use super::token_flags::TOKEN_FLAGS;
 use crate::component::flags::{Flag, ignored, not_enforced, refused, works};
 
 const LATER_AUTH: &str = "this authentication method is not supported";
-const AUDIT_ROOM: &str = "events that wait are bounded by their size";
+const AUDIT_ROOM: &str = "the buffer of pending audit events is limited by their total size";
 const NOT_HERE: &str = "Engram has no such setting";
 const ADMISSION: &str = "pods tolerate lost nodes for five minutes";
 const METRICS: &str = "metrics cannot be filtered";
-const SIGNED_HERE: &str = "tokens are signed with the key of a file";
-const NO_WEBHOOK: &str = "no webhook is asked: use RBAC";
-const NO_MORE_CHECKS: &str = "no admission plugins are added to those that always run";
+const SIGNED_HERE: &str = "tokens are signed with a key from a file";
+const NO_WEBHOOK: &str = "webhooks are not supported: use RBAC";
+const NO_MORE_CHECKS: &str = "no admission plugins are added to the default set";
 const NO_AUDIT: &str = "requests are recorded in a file, not sent to a server";
 
 /// The kube-apiserver flags that Engram supports.
 pub(crate) const HONOURED: &[Flag] = &[
     works("etcd-servers", "the store: http(s)://host:port or unix://path, separated by commas"),
-    works("etcd-cafile", "the CAs of the store's certificate (those of the machine)"),
-    works("etcd-certfile", "the certificate shown to the store; read for each connection"),
-    works("etcd-keyfile", "its key"),
+    works("etcd-cafile", "the CAs that verify the store's certificate (the system's CAs)"),
+    works("etcd-certfile", "the client certificate presented to the store; reloaded for each connection"),
+    works("etcd-keyfile", "the matching key"),
     works("etcd-prefix", "the prefix of all keys in the store (/registry)"),
     works("etcd-compaction-interval", "how often history is compacted (5m0s); 0 for never"),
     works("bind-address", "the address to listen on (0.0.0.0)"),
     works("secure-port", "the port to listen on (6443)"),
-    works("advertise-address", "the address others reach this server by; in its certificate"),
-    works("external-hostname", "a name others reach this server by; in its certificate"),
+    works("advertise-address", "the address at which clients reach this server; added to its certificate"),
+    works("external-hostname", "a host name at which clients reach this server; added to its certificate"),
     works(
         "cert-dir",
-        "where the certificates, keys and kubeconfigs that no flag provides are kept \
+        "the directory for generated certificates, keys and kubeconfigs \
          (engram-apiserver)",
     ),
-    works("tls-cert-file", "a serving certificate of one's own"),
-    works("tls-private-key-file", "its key"),
+    works("tls-cert-file", "the serving certificate to use"),
+    works("tls-private-key-file", "the matching key"),
     works(
         "client-ca-file",
-        "the CAs of client certificates; with a serving certificate of one's own, the only ones",
+        "the CAs that verify client certificates; with --tls-cert-file, no other CA is trusted",
     ),
     works("token-auth-file", "bearer tokens: token,user,uid,\"group1,group2\""),
     works(
         "service-cluster-ip-range",
         "the IPv4 range of Services (10.0.0.0/24). IPv6 is not supported: a second range is \
-         ignored with a warning, and an IPv6 range in first place stops the start",
+         ignored with a warning, and startup fails if the first range is IPv6",
     ),
     works(
         "enable-priority-and-fairness",
@@ -59,7 +59,7 @@ pub(crate) const HONOURED: &[Flag] = &[
     ),
     works(
         "runtime-config",
-        "built-in APIs to switch off, such as batch/v1=false; none can be added",
+        "built-in APIs to disable, such as batch/v1=false; none can be added",
     ),
     works("simulated-metrics", "whether metrics.k8s.io is served, for simulated nodes").switch(),
     works(
@@ -75,10 +75,10 @@ pub(crate) const HONOURED: &[Flag] = &[
         "authorization-policy-file",
         "the policies for ABAC mode, one JSON object per line; read at startup",
     ),
-    works("tls-min-version", "the oldest version of TLS: VersionTLS12 (default) or VersionTLS13"),
+    works("tls-min-version", "the minimum TLS version: VersionTLS12 (default) or VersionTLS13"),
     works(
         "tls-cipher-suites",
-        "suites of TLS 1.2; of those named, the ones with forward secrecy and authenticated \
+        "TLS 1.2 cipher suites; only the listed suites with forward secrecy and authenticated \
          encryption are offered",
     ),
     works(
@@ -87,11 +87,11 @@ pub(crate) const HONOURED: &[Flag] = &[
     ),
     works(
         "encryption-provider-config-automatic-reload",
-        "whether that file is read again when it changes (false)",
+        "whether the encryption configuration is reloaded when it changes (false)",
     )
     .switch(),
     works("logging-format", "text or json"),
-    works("v", "4 and more: debug messages"),
+    works("v", "the log verbosity; 4 or higher enables debug messages"),
 ];
 
 /// Flags that are accepted with a warning, although the protection that they promise is not
@@ -100,7 +100,7 @@ pub(crate) const NOT_ENFORCED: &[Flag] = &[
     not_enforced("allow-privileged", "true", "privileged containers are always allowed").switch(),
     not_enforced("admission-control", "", NO_MORE_CHECKS),
     not_enforced("audit-webhook-config-file", "", NO_AUDIT),
-    not_enforced("feature-gates", "", "no feature is switched; its APIs and fields stay available"),
+    not_enforced("feature-gates", "", "feature gates are not applied; all APIs and fields stay available"),
     not_enforced("strict-transport-security-directives", "", "the header is not sent"),
 ];
 
@@ -118,10 +118,10 @@ pub(crate) const REFUSED: &[Flag] = &[
     refused("oidc-signing-algs", LATER_AUTH),
     refused("oidc-username-claim", LATER_AUTH),
     refused("oidc-username-prefix", LATER_AUTH),
-    refused("authorization-config", "authorizers are named by --authorization-mode"),
+    refused("authorization-config", "select authorizers with --authorization-mode"),
     refused("authorization-webhook-config-file", NO_WEBHOOK),
     refused("egress-selector-config-file", "kubelets, pods and webhooks are reached directly"),
-    refused("tls-sni-cert-key", "one serving certificate is shown to everybody"),
+    refused("tls-sni-cert-key", "all clients get the same serving certificate"),
 ];
 
 /// Flags that are accepted with a warning and have no effect.
@@ -167,7 +167,7 @@ pub(crate) const IGNORED: &[Flag] = &[
     ignored("permit-address-sharing", NOT_HERE).switch(),
     ignored("permit-port-sharing", NOT_HERE).switch(),
     ignored("profiling", NOT_HERE).switch(),
-    ignored("request-timeout", "a request may take a minute"),
+    ignored("request-timeout", "requests time out after a minute"),
     ignored("service-node-port-range", "the range is always 30000-32767"),
     ignored("shutdown-delay-duration", NOT_HERE),
     ignored("shutdown-send-retry-after", NOT_HERE).switch(),

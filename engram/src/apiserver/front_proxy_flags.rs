@@ -7,19 +7,19 @@ use crate::component::flags::{Flag, GivenFlags, works};
 
 /// The table of flags for extension API servers and authenticating proxies.
 pub(crate) const FRONT_PROXY_FLAGS: &[Flag] = &[
-    works("proxy-client-cert-file", "the certificate shown to extension servers"),
-    works("proxy-client-key-file", "its key"),
+    works("proxy-client-cert-file", "the client certificate presented to extension API servers"),
+    works("proxy-client-key-file", "the matching key"),
     works(
         "aggregator-reject-forwarding-redirect",
-        "whether a redirect of an extension server is answered with 502 (true)",
+        "whether a redirect from an extension API server is replaced by a 502 (true)",
     )
     .switch(),
-    works("requestheader-client-ca-file", "the CA of proxies that may name users in headers"),
-    works("requestheader-allowed-names", "the common names of such proxies; any if none is given"),
-    works("requestheader-username-headers", "headers with the user's name, as X-Remote-User"),
+    works("requestheader-client-ca-file", "the CA of proxies that may pass the user's identity in headers"),
+    works("requestheader-allowed-names", "the allowed common names of such proxies; any name if empty"),
+    works("requestheader-username-headers", "headers with the user's name, such as X-Remote-User"),
     works("requestheader-uid-headers", "headers with the uid; X-Remote-Uid must be among them"),
-    works("requestheader-group-headers", "headers with groups, as X-Remote-Group"),
-    works("requestheader-extra-headers-prefix", "prefixes of extra values, as X-Remote-Extra-"),
+    works("requestheader-group-headers", "headers with groups, such as X-Remote-Group"),
+    works("requestheader-extra-headers-prefix", "header prefixes for extra values, such as X-Remote-Extra-"),
     works(
         "generate-front-proxy-certs",
         "whether a CA and a certificate in --cert-dir replace the --proxy-client and \
@@ -38,7 +38,7 @@ pub(crate) fn read(given: &GivenFlags) -> Result<FrontProxyOptions, String> {
         (None, None) => None,
         _ => {
             return Err(
-                "--proxy-client-cert-file and --proxy-client-key-file belong together".into()
+                "--proxy-client-cert-file and --proxy-client-key-file must be specified together".into()
             );
         }
     };

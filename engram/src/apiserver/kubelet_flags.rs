@@ -8,8 +8,8 @@ use crate::component::flags::{Flag, GivenFlags, works};
 
 /// The table of flags for connecting to kubelets.
 pub(crate) const KUBELET_FLAGS: &[Flag] = &[
-    works("kubelet-client-certificate", "the certificate shown to kubelets"),
-    works("kubelet-client-key", "its key"),
+    works("kubelet-client-certificate", "the client certificate presented to kubelets"),
+    works("kubelet-client-key", "the matching key"),
     works(
         "kubelet-certificate-authority",
         "the CA of kubelets' serving certificates; without it they are not checked",
@@ -36,7 +36,7 @@ pub(crate) fn read(given: &GivenFlags) -> Result<KubeletOptions, String> {
         (None, None) => None,
         _ => {
             return Err(
-                "--kubelet-client-certificate and --kubelet-client-key belong together".into()
+                "--kubelet-client-certificate and --kubelet-client-key must be specified together".into()
             );
         }
     };
@@ -54,7 +54,7 @@ pub(crate) fn read(given: &GivenFlags) -> Result<KubeletOptions, String> {
         options.address_types = types;
     }
     if let Some(text) = given.last("kubelet-timeout") {
-        let invalid = || format!("invalid argument {text:?} for --kubelet-timeout: no duration");
+        let invalid = || format!("invalid argument {text:?} for --kubelet-timeout: not a duration");
         let timeout = duration::parse_unsigned(text).ok().ok_or_else(invalid)?;
         options.timeout = if timeout.is_zero() { std::time::Duration::MAX } else { timeout };
     }

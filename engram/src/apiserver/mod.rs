@@ -34,7 +34,7 @@ use crate::system::{file_limit, machine, notify};
 /// The exit code for an invalid flag, the same as in kube-apiserver.
 const WRONG_FLAG: u8 = 1;
 const USAGE: &str = "Usage: engram apiserver --etcd-servers=http://127.0.0.1:2379 [flags]\n\n\
-    Serves the Kubernetes API over any etcd v3; the same when called `kube-apiserver`.";
+    Serves the Kubernetes API on any etcd v3. Invoking engram as `kube-apiserver` does the same.";
 
 /// The parsed configuration of the API server and of its connection to the store.
 #[derive(Debug)]
@@ -117,7 +117,7 @@ impl ApiServerSetup {
             (Some(certificate), Some(key)) => Some((certificate.into(), key.into())),
             (None, None) => None,
             _ => {
-                let text = "--tls-cert-file and --tls-private-key-file belong together";
+                let text = "--tls-cert-file and --tls-private-key-file must be specified together";
                 return Err(text.to_owned());
             }
         };
@@ -148,7 +148,7 @@ impl ApiServerSetup {
         options.writes_max = writes_max.unwrap_or(options.writes_max);
         if let Some(text) = given.last("etcd-compaction-interval") {
             let interval = duration::parse_unsigned(text).map_err(|_| {
-                format!("invalid argument {text:?} for --etcd-compaction-interval: no duration")
+                format!("invalid argument {text:?} for --etcd-compaction-interval: not a duration")
             })?;
             options.compaction_interval = Some(interval).filter(|interval| !interval.is_zero());
         }
@@ -198,7 +198,7 @@ fn store_options(given: &GivenFlags) -> Result<EtcdOptions, String> {
     let file = |flag: &str| given.last(flag).filter(|path| !path.is_empty()).map(PathBuf::from);
     let (certificate, key) = (file("etcd-certfile"), file("etcd-keyfile"));
     if certificate.is_some() != key.is_some() {
-        return Err("--etcd-certfile and --etcd-keyfile belong together".to_owned());
+        return Err("--etcd-certfile and --etcd-keyfile must be specified together".to_owned());
     }
     let client = certificate.zip(key).map(|(certificate, key)| PairFiles { certificate, key });
     let tls =
@@ -312,7 +312,7 @@ mod tests {
         assert!(read("").is_err());
         let line = "--etcd-servers=a --encryption-provider-config=/no/such/file";
         let words = "error opening encryption provider configuration file \"/no/such/file\"";
-        assert!(read(line).expect_err("refused").contains(words));
+        assert!(read(line).expect_err("rejected").contains(words));
         assert!(read("--etcd-servers=a --tls-cert-file=x").is_err());
         assert!(read("--etcd-servers=a --secure-port=x").is_err());
     }

@@ -20,19 +20,19 @@ pub(crate) const TOKEN_FLAGS: &[Flag] = &[
     ),
     works(
         "service-account-key-file",
-        "keys that verify them; may be given several times (the one that signs)",
+        "keys that verify service account tokens; may be repeated (the signing key)",
     ),
-    works("service-account-jwks-uri", "where others find the keys (this server's own page)"),
+    works("service-account-jwks-uri", "the URL at which the public keys are published (this server's own endpoint)"),
     works("service-account-lookup", "whether deleting a Secret invalidates the token in it (true)")
         .switch(),
-    works("service-account-max-token-expiration", "the longest life of a token, from an hour on"),
+    works("service-account-max-token-expiration", "the maximum lifetime of a token; at least one hour"),
     works(
         "service-account-extend-token-expiration",
         "whether the hourly tokens of pods are valid for a year, as long as the pod exists (true)",
     )
     .switch(),
     works("api-audiences", "the token audiences that this server accepts (the issuers)"),
-    works("enable-bootstrap-token-auth", "whether new nodes may show bootstrap tokens (false)")
+    works("enable-bootstrap-token-auth", "whether new nodes may authenticate with bootstrap tokens (false)")
         .switch(),
 ];
 
@@ -60,7 +60,7 @@ fn seconds_max(given: &GivenFlags) -> Result<Option<i64>, String> {
     const NAME: &str = "service-account-max-token-expiration";
     let Some(text) = given.last(NAME) else { return Ok(None) };
     let duration = duration::parse_unsigned(text)
-        .map_err(|_| format!("invalid argument {text:?} for --{NAME}: no duration"))?;
+        .map_err(|_| format!("invalid argument {text:?} for --{NAME}: not a duration"))?;
     match i64::try_from(duration.as_secs()) {
         Ok(0) => Ok(None),
         Ok(seconds @ 3600..=0x1_0000_0000) => Ok(Some(seconds)),

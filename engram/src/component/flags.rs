@@ -190,7 +190,7 @@ pub(crate) fn help(usage: &str, tables: &[&'static [Flag]]) -> String {
             Treatment::Ignored(_) | Treatment::Refused(_) => {}
         }
     }
-    text.push_str("\nOther flags of the real component are ignored with a warning, or refused.\n");
+    text.push_str("\nOther flags of the Kubernetes component are ignored with a warning, or rejected.\n");
     text
 }
 
@@ -200,11 +200,11 @@ fn page(components: &[(&str, &str, &[&'static [Flag]])]) -> String {
     let mut page = String::from(
         "# Flags of `engram apiserver` and `engram controllers`\n\n\
          Generated from the tables in `engram/src`; a test compares them. A flag has the name\n\
-         that the real component gives it, or is our own. An ignored flag is named in one\n\
-         warning; a refused one stops the start, as does one that is not listed. A switch\n\
+         that the Kubernetes component gives it, or is specific to Engram. An ignored flag causes one\n\
+         warning; a refused or unlisted flag makes the startup fail. A switch\n\
          without a value means true. Defaults are in parentheses.\n\n\
          **Not enforced** means: the flag is accepted, but the protection that it promises is\n\
-         missing. Each start warns of it. Do not rely on such a flag.\n",
+         missing. A warning is logged at each start. Do not rely on such a flag.\n",
     );
     for (command, real, tables) in components {
         page += &format!("\n## `engram {command}`\n\nThe flags of {real}.\n\n");
@@ -245,8 +245,8 @@ mod tests {
         works("on", "whether").switch(),
         ignored("old", "nothing needs it"),
         refused("secret", "it would not be kept"),
-        not_enforced("lock", "open", "every door is open"),
-        not_enforced("alarm", "false", "nobody is called").switch(),
+        not_enforced("lock", "open", "access is not limited"),
+        not_enforced("alarm", "false", "no alert is sent").switch(),
     ];
 
     fn read(line: &str) -> Result<GivenFlags, String> {
@@ -267,9 +267,9 @@ mod tests {
     #[test]
     fn a_protection_that_is_missing_is_warned_of_unless_none_is_asked_for() {
         let warnings = |line: &str| read(line).expect("valid").warnings;
-        let open = "--lock=strong is NOT ENFORCED: every door is open";
+        let open = "--lock=strong is NOT ENFORCED: access is not limited";
         assert_eq!(warnings("--lock=strong"), [open]);
-        assert_eq!(warnings("--alarm"), ["--alarm=true is NOT ENFORCED: nobody is called"]);
+        assert_eq!(warnings("--alarm"), ["--alarm=true is NOT ENFORCED: no alert is sent"]);
         for harmless in ["--lock=open", "--lock=", "--alarm=false", "--alarm=F"] {
             assert!(warnings(harmless).is_empty(), "{harmless}");
         }

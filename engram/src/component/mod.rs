@@ -35,7 +35,7 @@ impl Component {
         let format = match given.last("logging-format") {
             Some("json") => LogFormat::Json,
             None | Some("text") => LogFormat::Console,
-            Some(other) => return Err(format!("--logging-format is text or json, not {other:?}")),
+            Some(other) => return Err(format!("--logging-format must be text or json, not {other:?}")),
         };
         let level = match given.parsed::<u8>("v")? {
             Some(4..) => "debug",

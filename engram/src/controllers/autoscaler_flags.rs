@@ -15,11 +15,11 @@ const READINESS: &str = "horizontal-pod-autoscaler-initial-readiness-delay";
 /// The table of flags for the horizontal pod autoscaler.
 pub(crate) const AUTOSCALER_FLAGS: &[Flag] = &[
     works(PERIOD, "how often each autoscaler reads its metrics (15s)"),
-    works(WORKERS, "how many autoscalers do so at the same time (5)"),
+    works(WORKERS, "how many autoscalers are synced concurrently (5)"),
     works(STABILIZATION, "how long the load must stay low before pods are removed (5m)"),
     works(TOLERANCE, "the fraction by which a metric may miss its target (0.1)"),
-    works(INITIALIZATION, "how long after its start a pod's CPU counts only if it is ready (5m)"),
-    works(READINESS, "a pod that turned unready this soon after its start was never ready (30s)"),
+    works(INITIALIZATION, "the period after a pod starts in which its CPU counts only while it is ready (5m)"),
+    works(READINESS, "a pod that became unready within this time of starting counts as never ready (30s)"),
 ];
 
 /// Reads the autoscaler's settings from the flags. *Errors*: a message for the user.

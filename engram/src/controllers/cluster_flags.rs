@@ -13,18 +13,18 @@ const TOKEN_PERIOD: &str = "legacy-service-account-token-clean-up-period";
 /// The table of flags for address ranges, endpoint slices, volumes and legacy tokens.
 pub(crate) const CLUSTER_FLAGS: &[Flag] = &[
     works("allocate-node-cidrs", "whether each node gets a range of pod addresses").switch(),
-    works("cidr-allocator-type", "RangeAllocator, the only one"),
-    works("cluster-cidr", "the range that they are cut from; one for each IP family"),
-    works("node-cidr-mask-size", "the prefix of a node's range in a cluster of one family"),
-    works("node-cidr-mask-size-ipv4", "the prefix of a node's IPv4 range (24)"),
-    works("node-cidr-mask-size-ipv6", "the prefix of a node's IPv6 range (64)"),
-    works("service-cluster-ip-range", "the ranges of Services, which no node gets"),
+    works("cidr-allocator-type", "only RangeAllocator is supported"),
+    works("cluster-cidr", "the range from which the nodes' pod ranges are allocated; one for each IP family"),
+    works("node-cidr-mask-size", "the prefix length of a node's range in a single-stack cluster"),
+    works("node-cidr-mask-size-ipv4", "the prefix length of a node's IPv4 range (24)"),
+    works("node-cidr-mask-size-ipv6", "the prefix length of a node's IPv6 range (64)"),
+    works("service-cluster-ip-range", "the Service IP ranges, which are never allocated to a node"),
     works(
         "load-balancer-range",
         "the addresses for Services of type LoadBalancer; one range for each IP family",
     ),
     works("max-endpoints-per-slice", "how many pods an EndpointSlice lists (100)"),
-    works("enable-dynamic-provisioning", "whether provisioners are asked for volumes").switch(),
+    works("enable-dynamic-provisioning", "whether volumes are provisioned dynamically").switch(),
     works("pvclaimbinder-sync-period", "how often a pending claim repeats its event (15s)"),
     works("disable-force-detach-on-timeout", "whether a lost node keeps its mounted disks")
         .switch(),
@@ -75,7 +75,7 @@ fn node_ranges(given: &GivenFlags) -> Result<NodeRangeSettings, String> {
     let (v4, v6) = (size("node-cidr-mask-size-ipv4")?, size("node-cidr-mask-size-ipv6")?);
     if any.is_some() && (cluster.len() > 1 || v4.or(v6).is_some()) {
         return Err(
-            "--node-cidr-mask-size is not allowed with dual-stack clusters, or beside the \
+            "--node-cidr-mask-size is not allowed with dual-stack clusters, or together with the \
                     flags for IPv4 and IPv6"
                 .to_owned(),
         );
@@ -84,7 +84,7 @@ fn node_ranges(given: &GivenFlags) -> Result<NodeRangeSettings, String> {
         let prefix = any.unwrap_or(if range.is_v6() { v6.unwrap_or(64) } else { v4.unwrap_or(24) });
         match (range.prefix()..=range.prefix_max()).contains(&prefix) {
             true => Ok((range, prefix)),
-            false => Err(format!("--cluster-cidr: {range} cannot be cut into ranges of /{prefix}")),
+            false => Err(format!("--cluster-cidr: {range} cannot be split into ranges of /{prefix}")),
         }
     });
     let services = ranges(given, "service-cluster-ip-range")?;

@@ -44,12 +44,12 @@ const ACCEPT_PAUSE: Duration = Duration::from_millis(50);
 
 pub(crate) const HEALTH_FLAGS: &[Flag] = &[
     works("secure-port", "the HTTPS port of health checks and metrics (10257); 0 for none"),
-    works("bind-address", "its address (127.0.0.1; 0.0.0.0 when called kube-controller-manager)"),
-    works("tls-cert-file", "its certificate (a self-signed one, kept in memory)"),
+    works("bind-address", "the address of that port (127.0.0.1; 0.0.0.0 when invoked as kube-controller-manager)"),
+    works("tls-cert-file", "the serving certificate of that port (a self-signed one, kept in memory)"),
     works("tls-private-key-file", "the key of that certificate"),
     works(
         "authorization-always-allow-paths",
-        "the paths that need no token; * at the end matches any rest (/healthz,/readyz,/livez)",
+        "the paths that need no token; a trailing * matches any suffix (/healthz,/readyz,/livez)",
     ),
 ];
 
@@ -109,7 +109,7 @@ impl HealthSettings {
         let certificate = match (file("tls-cert-file"), file("tls-private-key-file")) {
             (Some(certificate), Some(key)) => Some((certificate, key)),
             (None, None) => None,
-            _ => bail!("--tls-cert-file and --tls-private-key-file go together"),
+            _ => bail!("--tls-cert-file and --tls-private-key-file must be specified together"),
         };
         let open_paths = match given.last("authorization-always-allow-paths") {
             Some(_) => given.list("authorization-always-allow-paths"),

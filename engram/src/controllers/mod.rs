@@ -37,8 +37,8 @@ const RETRY_INTERVAL: Duration = Duration::from_secs(1);
 const LEASE_MIN: Duration = Duration::from_secs(3);
 const USAGE: &str = "Usage: engram controllers --kubeconfig=FILE [flags]\n\n\
     Runs the controllers, the scheduler and simulated nodes against a Kubernetes API server.\n\
-    Called by the name `kube-controller-manager`, it is the same, without nodes and scheduler\n\
-    unless they are asked for.";
+    When invoked as `kube-controller-manager`, it runs the simulated nodes and the scheduler\n\
+    only if --controllers lists them.";
 
 const TUNES: &str = "Engram has no such setting";
 const REVIEWS: &str = "tokens are reviewed with the credentials of --kubeconfig";
@@ -46,12 +46,12 @@ const TOKENS_ONLY: &str = "metrics are served only to holders of bearer tokens";
 
 const HONOURED: &[Flag] = &[
     works("kubeconfig", "the API server's address and the credentials to use"),
-    works("master", "its address, in place of the one in the kubeconfig"),
+    works("master", "the API server's address; overrides the one in the kubeconfig"),
     works("scheduler-config", "a KubeSchedulerConfiguration: profiles, plugins and extenders"),
-    works("controllers", "which ones run: *, name, -name (separated by commas)"),
-    works("sim-nodes", "how many simulated nodes there are (3)"),
-    works("leader-elect", "whether only the holder of a lease works (true)").switch(),
-    works("leader-elect-lease-duration", "how long a silent holder keeps it (15s; at least 3s)"),
+    works("controllers", "the controllers to run: *, name, -name (separated by commas)"),
+    works("sim-nodes", "the number of simulated nodes (3)"),
+    works("leader-elect", "whether only the elected leader runs the controllers (true)").switch(),
+    works("leader-elect-lease-duration", "how long a leader that stops renewing keeps the lease (15s; at least 3s)"),
     works(
         "leader-elect-resource-name",
         "the name of the lease (engram-controllers; kube-controller-manager with \
@@ -66,7 +66,7 @@ const HONOURED: &[Flag] = &[
     works("root-ca-file", "a CA that every namespace gets as kube-root-ca.crt"),
     works("terminated-pod-gc-threshold", "how many finished pods are kept (12500); 0 for all"),
     works("logging-format", "text or json"),
-    works("v", "4 and more: debug messages"),
+    works("v", "the log verbosity; 4 or higher enables debug messages"),
 ];
 
 const IGNORED: &[Flag] = &[

@@ -11,10 +11,10 @@ use crate::component::flags::{Flag, GivenFlags, works};
 /// The table of flags for the node lifecycle controller.
 pub(crate) const NODE_FLAGS: &[Flag] = &[
     works("node-monitor-period", "how often node health is checked (5s)"),
-    works("node-monitor-grace-period", "how long a node may be silent before it is lost (50s)"),
-    works("node-startup-grace-period", "the same for a node that never posted a status (1m)"),
-    works("node-eviction-rate", "lost nodes per second that lose their pods, per zone (0.1)"),
-    works("secondary-node-eviction-rate", "the same in a large unhealthy zone (0.01)"),
+    works("node-monitor-grace-period", "how long a node may be unresponsive before it counts as lost (50s)"),
+    works("node-startup-grace-period", "the grace period for a node that has never posted a status (1m)"),
+    works("node-eviction-rate", "the number of lost nodes per second and zone whose pods are evicted (0.1)"),
+    works("secondary-node-eviction-rate", "the eviction rate in a large unhealthy zone (0.01)"),
     works("large-cluster-size-threshold", "a zone with more nodes than this is large (50)"),
     works("unhealthy-zone-threshold", "the share of lost nodes that makes a zone unhealthy (0.55)"),
 ];
@@ -47,7 +47,7 @@ pub(crate) fn node_lifecycle(given: &GivenFlags) -> Result<NodeLifecycleSettings
 pub(crate) fn duration(given: &GivenFlags, name: &str) -> Result<Option<Duration>, String> {
     let Some(text) = given.last(name) else { return Ok(None) };
     let duration = duration::parse_unsigned(text).ok().map(Some);
-    duration.ok_or_else(|| format!("invalid argument {text:?} for --{name}: a duration like 50s"))
+    duration.ok_or_else(|| format!("invalid argument {text:?} for --{name}: expected a duration like 50s"))
 }
 
 #[cfg(test)]

@@ -14,17 +14,17 @@ pub(crate) const SIGNING_FLAGS: &[Flag] = &[
         "the key that signs the tokens in Secrets; without it they stay empty",
     ),
     works("cluster-signing-cert-file", "the CA that signs approved certificates"),
-    works("cluster-signing-key-file", "its key"),
-    works("cluster-signing-duration", "how long certificates are valid at most (8760h0m0s)"),
-    works("cluster-signing-kube-apiserver-client-cert-file", "another CA for clients"),
-    works("cluster-signing-kube-apiserver-client-key-file", "its key"),
-    works("cluster-signing-kubelet-client-cert-file", "another CA for nodes as clients"),
-    works("cluster-signing-kubelet-client-key-file", "its key"),
+    works("cluster-signing-key-file", "the matching key"),
+    works("cluster-signing-duration", "the maximum validity of signed certificates (8760h0m0s)"),
+    works("cluster-signing-kube-apiserver-client-cert-file", "a separate CA for client certificates"),
+    works("cluster-signing-kube-apiserver-client-key-file", "the matching key"),
+    works("cluster-signing-kubelet-client-cert-file", "a separate CA for the client certificates of nodes"),
+    works("cluster-signing-kubelet-client-key-file", "the matching key"),
     works(
         "cluster-signing-kubelet-serving-cert-file",
         "a separate CA for the serving certificates of nodes",
     ),
-    works("cluster-signing-kubelet-serving-key-file", "its key"),
+    works("cluster-signing-kubelet-serving-key-file", "the matching key"),
 ];
 
 /// The signers that can have their own CA, each with the middle part of its flag names.
@@ -55,7 +55,7 @@ pub(crate) fn read(
                 let read = Authority::from_pem(&file(certificate)?, &file(key)?);
                 read.map(Some).map_err(|error| format!("{certificate} and {key}: {error}"))
             }
-            _ => Err(format!("--{certificate} and --{key} belong together")),
+            _ => Err(format!("--{certificate} and --{key} must be specified together")),
         }
     };
     if let Some(authority) = authority("")? {
@@ -70,7 +70,7 @@ pub(crate) fn read(
         let duration =
             duration::parse_unsigned(text).ok().filter(|duration| duration.as_secs() > 0);
         let duration = duration.ok_or_else(|| {
-            format!("invalid argument {text:?} for --cluster-signing-duration: no duration")
+            format!("invalid argument {text:?} for --cluster-signing-duration: not a duration")
         })?;
         options.signers.seconds_max = i64::try_from(duration.as_secs()).unwrap_or(i64::MAX);
     }

@@ -111,11 +111,11 @@ async fn end(mut running: Vec<RunningMember>, kubernetes: Option<Kubernetes>) ->
         kubernetes.stop().await;
     }
     let ended = tokio::time::timeout(END_WITHIN, end_all(&mut running)).await;
-    ended.context("a member did not end in time")
+    ended.context("a member did not stop in time")
 }
 
 fn spawn(node: &Node, has_reserved_ports: bool) -> Result<Child> {
-    let program = std::env::current_exe().context("cannot find the own program")?;
+    let program = std::env::current_exe().context("cannot find the engram executable")?;
     Command::new(program)
         .arg("server")
         .args(node.flags())
@@ -140,7 +140,7 @@ async fn all_healthy(running: &mut [RunningMember]) -> Result<()> {
         while !is_healthy(member.node.client_port).await {
             if let Some(status) = member.child.try_wait()? {
                 let words = last_words(member).await;
-                bail!("member {} ended ({status}): {words}", member.node.name);
+                bail!("member {} exited ({status}): {words}", member.node.name);
             }
             if Instant::now() > deadline {
                 bail!(
@@ -191,7 +191,7 @@ async fn watch_over(running: &mut [RunningMember], signals: &mut EndSignals) {
                 && !std::mem::replace(reported, true)
             {
                 let log = member.node.log.display();
-                help::complain(&format!("member {} ended ({status}); see {log}", member.node.name));
+                help::complain(&format!("member {} exited ({status}); see {log}", member.node.name));
             }
         }
     }

@@ -84,7 +84,7 @@ impl Kubernetes {
         let starting = runtime.spawn(async move { start(&options, storage).await });
         let threads = KubernetesThreads(Some(runtime));
         let (server, shutdown, controllers) =
-            starting.await.context("the start of Kubernetes panicked")??;
+            starting.await.context("Kubernetes panicked during startup")??;
         Ok(Kubernetes { server, shutdown, controllers, node: None, threads })
     }
 

@@ -64,7 +64,7 @@ fn odd_members(text: &str) -> Result<usize, String> {
         "1" => Ok(1),
         "3" => Ok(3),
         "5" => Ok(5),
-        _ => Err("1, 3 or 5".to_owned()),
+        _ => Err("must be 1, 3 or 5".to_owned()),
     }
 }
 
@@ -180,7 +180,7 @@ impl Options {
         let made = std::fs::DirBuilder::new().recursive(true).mode(0o700).create(&self.data_dir);
         let shown = self.data_dir.display();
         let folder = made.and_then(|()| File::open(&self.data_dir));
-        let folder = folder.with_context(|| format!("cannot make {shown}"))?;
+        let folder = folder.with_context(|| format!("cannot create {shown}"))?;
         // Other errors are ignored, because NFS cannot lock a directory. Each member's own lock
         // still works there.
         if matches!(folder.try_lock(), Err(TryLockError::WouldBlock)) {
@@ -254,7 +254,7 @@ impl Node {
     /// Returns this member's flags parsed into a server configuration.
     pub(crate) fn config(&self) -> Result<ServerConfig> {
         let resolved = config::read(&self.flags(), &BTreeMap::new());
-        Ok(resolved.context("the flags of a dev member")?.config)
+        Ok(resolved.context("invalid flags for a dev member")?.config)
     }
 }
 

@@ -96,7 +96,7 @@ Try in another terminal:
 }
 
 fn kept(options: &Options) -> &'static str {
-    if options.ephemeral { " (removed at the end)" } else { "" }
+    if options.ephemeral { " (removed on exit)" } else { "" }
 }
 
 fn reach(options: &Options) -> &'static str {
@@ -142,7 +142,7 @@ fn kubectl_to_copy(options: &Options, kubernetes: &Kubernetes) -> String {
          kubectl create deployment web --image=demo --replicas=3\n  \
          kubectl rollout status deployment/web && kubectl get pods -o wide\n  \
          kubectl create sa ann && kubectl create token ann   \
-         # another user, who may what roles say\n",
+         # a second user, limited by RBAC\n",
         info.kubeconfig.display()
     )
 }

@@ -79,7 +79,7 @@ impl<'a> NodeAgent<'a> {
             tokio::select! {
                 () = self.watch.changed() => {}
                 Some(exit) = exits.recv() => {
-                    self.warn("ProgramEnded", format!("{exit}; it is started again"));
+                    self.warn("ProgramEnded", format!("{exit}; it will be restarted"));
                 }
                 () = tokio::time::sleep_until(next_check.into()) => {
                     self.check().await;

@@ -40,7 +40,7 @@ pub(super) async fn load_images(archives: &[PathBuf], wanted: Option<&Path>) -> 
     }
     ensure!(rustix::process::geteuid().is_root(), "only root can load images");
     let (Ok(data_dir), true) = (fs::read_to_string(OWNER_FILE), is_listening().await) else {
-        bail!("no node runs on this machine: start `engram dev --containers` or `engram node`");
+        bail!("no node is running on this machine: start `engram dev --containers` or `engram node`");
     };
     ensure!(
         wanted.is_none_or(|it| it.canonicalize().is_ok_and(|it| it == Path::new(&data_dir))),
@@ -111,5 +111,5 @@ pub(super) async fn stop_all() -> Result<()> {
             tokio::time::sleep(ASK_AGAIN).await;
         }
     }
-    bail!("some containers do not end")
+    bail!("some containers did not stop")
 }

@@ -113,7 +113,7 @@ fn stored_endpoint(host: &NodeHost) -> Result<ClusterEndpoint> {
 }
 
 fn join_again(host: &NodeHost) -> String {
-    format!("to join again, remove {} and give a new token", host.path("pki"))
+    format!("to join again, remove {} and pass a new token", host.path("pki"))
 }
 
 /// Checks that a machine that joins for the first time may use its node name. `needs_approval` is
@@ -132,7 +132,7 @@ async fn check_newcomer(host: &NodeHost, kubeconfig: &str, needs_approval: bool)
         Ok(Some(node)) if node.address != Some(host.address) => refuse_name(host, &api).await,
         Ok(Some(_)) if needs_approval => {
             help::complain(&format!(
-                "the node {0:?} exists already, so this machine waits: approve its request \
+                "the node {0:?} already exists, so this machine waits: approve its request \
                  (`kubectl get csr`, `kubectl certificate approve`), or `kubectl delete node {0}`",
                 host.name
             ));
@@ -154,7 +154,7 @@ async fn check_member(host: &NodeHost, kubeconfig: &str) -> Result<()> {
             refuse_name(host, &api).await
         }
         Err(JoinError::Refusal(401, _)) => {
-            bail!("the cluster refuses the node's certificate; {}", join_again(host))
+            bail!("the cluster rejects the node's certificate; {}", join_again(host))
         }
         Err(JoinError::Unreachable(why)) if why.contains("certificate") => {
             bail!("the clock is wrong, or this is another cluster ({why}); {}", join_again(host))

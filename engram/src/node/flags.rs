@@ -113,6 +113,6 @@ pub(super) fn node_name(text: &str) -> Result<String, String> {
     };
     match text.len() <= 63 && text.split('.').all(is_label) {
         true => Ok(text.to_owned()),
-        false => Err("a node's name is a DNS name in lower case, of at most 63 bytes".to_owned()),
+        false => Err("a node's name must be a DNS name in lower case, of at most 63 bytes".to_owned()),
     }
 }

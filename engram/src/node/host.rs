@@ -71,7 +71,7 @@ fn lock() -> Result<File> {
     let mut file = file.with_context(|| format!("cannot write {PID_FILE}"))?;
     if rustix::fs::flock(&file, rustix::fs::FlockOperation::NonBlockingLockExclusive).is_err() {
         let pid = fs::read_to_string(PID_FILE).unwrap_or_default();
-        bail!("a node runs on this machine already, as process {}", pid.trim());
+        bail!("a node is already running on this machine, as process {}", pid.trim());
     }
     file.set_len(0)?;
     writeln!(file, "{}", std::process::id())?;
@@ -80,7 +80,7 @@ fn lock() -> Result<File> {
 
 fn address(wanted: Option<Ipv4Addr>) -> Result<Ipv4Addr> {
     let Some(IpAddr::V4(address)) = wanted.map(IpAddr::V4).or_else(machine::address) else {
-        bail!("this machine has no default route for IPv4: name its address with --node-ip");
+        bail!("this machine has no default route for IPv4: specify its address with --node-ip");
     };
     let is_usable = !address.is_loopback() && !address.is_unspecified();
     ensure!(
@@ -99,7 +99,7 @@ fn checked_data_dir(path: &Path) -> Result<String> {
         path.to_str().filter(|it| it.len() <= DATA_DIR_BYTES_MAX && !it.contains(is_special));
     let text = text.with_context(|| {
         format!(
-            "a node's data directory has a path of at most {DATA_DIR_BYTES_MAX} bytes without \
+            "a node's data directory needs a path of at most {DATA_DIR_BYTES_MAX} bytes without \
              , : \" \\ or {{, unlike {path:?}: try --data-dir /var/lib/engram"
         )
     })?;
@@ -129,7 +129,7 @@ fn name(data_dir: &str, wanted: Option<&str>) -> Result<String> {
 
 fn make_folder(path: &Path) -> Result<()> {
     let made = DirBuilder::new().recursive(true).mode(0o700).create(path);
-    made.with_context(|| format!("cannot make {}", path.display()))
+    made.with_context(|| format!("cannot create {}", path.display()))
 }
 
 /// Writes a file atomically, readable only by its owner. A file that already has this content is

@@ -172,7 +172,7 @@ impl StartProgress<'_> {
     async fn wait_for(&mut self, part: &str) {
         if self.last_report.elapsed() > SILENCE_MAX {
             help::complain(&format!(
-                "the node waits for {part} (logs: {})",
+                "the node is waiting for {part} (logs: {})",
                 self.host.path("logs")
             ));
             self.last_report = Instant::now();

@@ -57,8 +57,8 @@ impl Supervisor {
                 let began = Instant::now();
                 let Some(end) = run_once(&words, &log, &shutdown).await.transpose() else { return };
                 let end = end.unwrap_or_else(|error| error.to_string());
-                tracing::warn!(program = words[0], end, "a program of the node ended");
-                drop(exits.try_send(format!("{} ended ({end}); its log is {log}", words[0])));
+                tracing::warn!(program = words[0], end, "a program of the node exited");
+                drop(exits.try_send(format!("{} exited ({end}); its log is {log}", words[0])));
                 pause = if began.elapsed() > PAUSE_MAX { PAUSE_MIN } else { pause };
                 let _ = timeout(pause, shutdown.cancelled()).await;
                 pause = (pause * 2).min(PAUSE_MAX);

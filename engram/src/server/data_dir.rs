@@ -132,7 +132,7 @@ fn make_private(path: &Path) -> Result<()> {
         tracing::warn!(
             path = %path.display(),
             mode = format!("{mode:o}"),
-            "others may read this directory; 700 is recommended"
+            "other users can read this directory; mode 700 is recommended"
         );
     }
     Ok(())
@@ -171,7 +171,7 @@ mod tests {
         fs::write(path.join("member/snap/db"), b"").expect("written");
         let refused = DataDir::open(&path).expect_err("it is etcd's").to_string();
         assert!(refused.contains("engram util import"), "{refused}");
-        assert!(!path.join("LOCK").exists(), "nothing is made");
+        assert!(!path.join("LOCK").exists(), "no file is created");
         assert_eq!(fs::read_dir(path.join("member")).expect("read").count(), 1);
     }
 

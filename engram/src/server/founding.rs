@@ -31,7 +31,7 @@ pub(crate) async fn settle(config: &mut ServerConfig, data_dir: &DataDir) -> Res
         && let Some(found) = data_dir.discovered()?
     {
         config.initial_cluster = InitialCluster::read(&found)
-            .with_context(|| format!("the founders in the data directory: {found:?}"))?;
+            .with_context(|| format!("invalid initial cluster in the data directory: {found:?}"))?;
         return Ok(());
     }
     if is_initialized {

@@ -50,7 +50,7 @@ pub(crate) fn run(words: impl Iterator<Item = OsString>, called: CalledAs) -> Ex
     }
     if let Some(mode @ ("gateway" | "grpc-proxy" | "proxy")) = words.first().map(String::as_str) {
         help::complain(&format!(
-            "`{mode}` is refused: Engram is a member of a store and no proxy before one; point \
+            "`{mode}` is not supported: Engram runs as a store member, not as a proxy; point \
              clients at the members"
         ));
         return ExitCode::from(UNREADABLE);
@@ -118,14 +118,14 @@ fn start(resolved: Resolution, has_parent: bool) -> ExitCode {
 fn flags_help() -> String {
     let mut text = String::from(
         "Usage: engram server [flags]\n\n\
-         Runs one member. Each flag is also read from its ETCD_* variable; a flag wins.\n\n",
+         Runs one member. Each flag is also read from its ETCD_* variable; the flag takes precedence.\n\n",
     );
     for flag in config::FLAGS {
         if let Treatment::Honoured(what) = flag.treatment {
             text.push_str(&format!("  --{} '{}'\n        {what}\n", flag.name, flag.default));
         }
     }
-    text.push_str("\nOther flags of etcd are ignored with a warning or refused with a reason:\n");
+    text.push_str("\nOther flags of etcd are ignored with a warning or rejected with a reason:\n");
     text.push_str("docs/compatibility/flags.md lists them all.\n");
     text
 }

@@ -40,10 +40,10 @@ pub(crate) fn begin(config: &ServerConfig) -> Result<()> {
         ensure!(!aside.exists(), "{} is left from an earlier take-over", aside.display());
         make(config, &new)?;
         fs::rename(&member, &aside)
-            .with_context(|| format!("cannot put etcd's files aside, to {}", aside.display()))?;
+            .with_context(|| format!("cannot move etcd's files to {}", aside.display()))?;
         tracing::info!(path = %aside.display(), "etcd's own files are kept for a rollback");
     }
-    fs::rename(&new, &member).with_context(|| format!("cannot make {}", member.display()))?;
+    fs::rename(&new, &member).with_context(|| format!("cannot create {}", member.display()))?;
     File::open(top)?.sync_all()?;
     Ok(())
 }

@@ -148,7 +148,7 @@ impl MemberProcess {
                 // resulting error.
                 let failed = member.consensus().failure();
                 return Err(failed.map_or_else(|| error.into(), ended_by_itself))
-                    .context("the member did not get ready");
+                    .context("the member did not become ready");
             },
             end = reason_to_end(member, self.has_parent, signals) => return match end {
                 Ok(REMOVED) => bail!(REMOVED),

@@ -31,7 +31,7 @@ impl Machine for ThisMachine {
         let read = file.take(FILE_BYTES_MAX + 1).read_to_end(&mut bytes);
         read.map_err(|error| unusable(&error.to_string()))?;
         if bytes.len() as u64 > FILE_BYTES_MAX {
-            return Err(unusable("a configuration file has at most 1 MiB"));
+            return Err(unusable("a configuration file must be at most 1 MiB"));
         }
         Ok(bytes)
     }

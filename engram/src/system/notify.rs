@@ -49,7 +49,7 @@ mod tests {
         {
             send(&target, b"READY=1").expect("sent");
             let mut word = [0; 16];
-            let length = socket.recv(&mut word).expect("it has come");
+            let length = socket.recv(&mut word).expect("received");
             assert_eq!(&word[..length], b"READY=1", "{target:?}");
         }
         assert!(send(OsStr::new("/nowhere/notify"), b"").is_err());

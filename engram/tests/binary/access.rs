@@ -117,7 +117,7 @@ async fn acting_as_another_user_is_a_right() {
     ann.until("auth whoami --as=joe", "joe").await;
     ann.until("get pods --as=joe", "User \"joe\" cannot list").await;
     let (_, text) = ann.run("get --raw /api --as=joe --as-group=system:masters").await;
-    assert!(text.contains("cannot impersonate"), "groups are another right: {text}");
+    assert!(text.contains("cannot impersonate"), "groups need their own permission: {text}");
     api.admin.ok("get pods --as=joe --as-group=system:masters").await;
 }
 

@@ -166,6 +166,6 @@ async fn every_series_of_etcd_is_told_or_a_row_says_why_not() {
             Some(begin) => name.starts_with(begin),
             None => *row == name,
         });
-        assert!(ours.contains(&name) != has_row, "{name}: either it is there or it has a row");
+        assert!(ours.contains(&name) != has_row, "{name}: must be either exported or listed as missing");
     }
 }

@@ -55,7 +55,7 @@ async fn who_did_what_is_recorded_and_secrets_are_not() {
     assert_eq!(config["responseObject"]["data"]["colour"], "blue");
     assert_eq!(config["annotations"]["authorization.k8s.io/decision"], "allow");
     let refused = events.iter().find(|event| event["responseStatus"]["code"] == 401);
-    let refused = refused.unwrap_or_else(|| panic!("nobody was refused: {text}"));
+    let refused = refused.unwrap_or_else(|| panic!("no 401 was recorded: {text}"));
     assert_eq!(
         (&refused["stage"], &refused["user"]),
         (&"ResponseStarted".into(), &Value::Object(Default::default()))

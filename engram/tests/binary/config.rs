@@ -125,7 +125,7 @@ async fn a_configuration_file_stands_alone_and_http_has_a_port_of_its_own() {
     process.put("a", "1").await;
     assert!(plain_http(port + 100, "/health").await.contains(r#""health":"true""#));
     let grpc_port = tokio::time::timeout(Duration::from_secs(5), refused(port)).await;
-    assert!(grpc_port.expect("it answers or hangs up"), "gRPC's port serves no pages");
+    assert!(grpc_port.expect("it responds or disconnects"), "gRPC's port serves no pages");
 }
 
 /// Returns whether an HTTP/1 request for `/health` fails on this port.
@@ -177,7 +177,7 @@ async fn what_cannot_be_done_ends_as_etcd_ends() {
         (&["--feature-gates=Foo=true"], 2, "unrecognized feature gate: Foo"),
         (&["--tls-min-version=TLS1.1"], 1, r#""msg":"failed to verify flags""#),
         (&["extra"], 1, r#""error":"\"extra\" is not a valid flag""#),
-        (&["grpc-proxy", "start"], 2, "`grpc-proxy` is refused"),
+        (&["grpc-proxy", "start"], 2, "`grpc-proxy` is not supported"),
     ];
     for (words, code, wanted) in rows {
         let output = command(&etcd, words).output().await.expect("it runs");
@@ -253,7 +253,7 @@ async fn a_healthy_run_logs_etcds_lines_and_no_error() {
         assert!(text.contains(&format!(r#""msg":"{message}""#)), "{message}:\n{text}");
     }
     let urls = format!(r#""listen-client-urls":["http://127.0.0.1:{port}"]"#);
-    assert!(text.contains(&urls), "lists are lists:\n{text}");
+    assert!(text.contains(&urls), "lists are logged as arrays:\n{text}");
 }
 
 #[tokio::test]

@@ -23,7 +23,7 @@ async fn overwrite(server: &Process, puts: u64) {
 /// Returns the server's anonymous resident memory, in bytes.
 fn memory_bytes(server: &Process) -> u64 {
     let pid = server.child.id().expect("it runs");
-    let status = std::fs::read_to_string(format!("/proc/{pid}/status")).expect("Linux tells");
+    let status = std::fs::read_to_string(format!("/proc/{pid}/status")).expect("procfs");
     let line = status.lines().find_map(|line| line.strip_prefix("RssAnon:")).expect("it has some");
     let kib = line.trim().strip_suffix(" kB").expect("in kB");
     kib.parse::<u64>().expect("a number") * 1024
@@ -45,7 +45,7 @@ async fn a_write_leaves_its_bytes_in_memory_and_not_the_buffer_that_it_came_in()
 /// Returns the number of write system calls that the server has made (proc(5): `syscw`).
 fn writes(server: &Process) -> u64 {
     let pid = server.child.id().expect("it runs");
-    let io = std::fs::read_to_string(format!("/proc/{pid}/io")).expect("Linux tells");
+    let io = std::fs::read_to_string(format!("/proc/{pid}/io")).expect("procfs");
     let line = io.lines().find_map(|line| line.strip_prefix("syscw: ")).expect("it counts them");
     line.parse().expect("a number")
 }
@@ -64,7 +64,7 @@ async fn an_answer_and_its_end_leave_in_one_system_call() {
     }
     let each = (writes(&server) - before) as f64 / GETS as f64;
     // Allow some slack, because logging, the metrics thread and others also write occasionally.
-    assert!(each < 1.5, "{each} system calls for each answer");
+    assert!(each < 1.5, "{each} system calls per response");
 }
 
 #[tokio::test]
@@ -72,7 +72,7 @@ async fn who_writes_long_answers_gives_way_to_who_writes_short_ones() {
     let folder = tempfile::tempdir().expect("a folder");
     let server = Process::server(engram(), &["server"], folder.path(), free_ports()).await;
     let pid = server.child.id().expect("it runs");
-    let threads = std::fs::read_dir(format!("/proc/{pid}/task")).expect("Linux tells");
+    let threads = std::fs::read_dir(format!("/proc/{pid}/task")).expect("procfs");
     let stats = threads.map(|thread| {
         let stat = thread.expect("a thread").path().join("stat");
         std::fs::read_to_string(stat).unwrap_or_default()

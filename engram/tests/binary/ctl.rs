@@ -134,7 +134,7 @@ async fn a_watch_prints_changes_and_ends_when_its_start_is_compacted() {
     ctl(&at, "compaction 3").await;
     let (code, _, error) = run(&["ctl", &at, "watch", "k", "--rev", "2"]).await;
     assert_eq!(code, 5, "{error}");
-    assert!(error.contains("E-CTL-051") && error.contains("the oldest revision to be had is 3"));
+    assert!(error.contains("E-CTL-051") && error.contains("the oldest available revision is 3"));
 }
 
 #[tokio::test]
@@ -215,7 +215,7 @@ async fn a_context_names_the_endpoints_until_a_flag_does() {
     assert_eq!(with("get k --context gone").await.0, Some(2));
     assert_eq!(with("context use gone").await.0, Some(0));
     assert_eq!(with("get k").await.0, Some(2));
-    assert_eq!(with(&format!("get k -o simple {at}")).await.1, "k\nv\n", "a flag beats it");
+    assert_eq!(with(&format!("get k -o simple {at}")).await.1, "k\nv\n", "a flag overrides it");
     let listed = with("context list").await.1;
     assert!(listed.lines().any(|line| line.starts_with("*  gone")), "{listed}");
     assert_eq!(with("context delete gone").await.0, Some(0));

@@ -37,17 +37,17 @@ async fn top_and_doctor_show_a_member_that_is_down_beside_those_that_are_not() {
     let (mut members, at) = three(folder.path()).await;
     members[0].put("k", "v").await;
     let top = "top --once --interval 100ms";
-    let all = "3 of 3 voters answer, quorum 2, can lose 1";
+    let all = "3 of 3 voters healthy, quorum 2, can lose 1";
     let picture = until(&at, top, |out| out.contains(all)).await;
     assert_eq!(picture.matches("follower").count(), 2, "{picture}");
     members[2].kill().await;
-    let two = "2 of 3 voters answer, quorum 2, can lose 0";
+    let two = "2 of 3 voters healthy, quorum 2, can lose 0";
     let picture = until(&at, top, |out| out.contains(two)).await;
     assert!(picture.contains("DOWN"), "{picture}");
     let json = until(&at, "top --once --interval 100ms -o json", |out| out.contains("down")).await;
     let json: serde_json::Value = serde_json::from_str(&json).expect("a document");
     assert_eq!(json["members"].as_array().expect("a list").len(), 3);
-    let judged = "2 of 3 voting members are well, 2 are needed: none may be lost";
+    let judged = "2 of 3 voting members are healthy, 2 are needed: none may be lost";
     let out = until(&at, "doctor -o json", |out| out.contains(judged)).await;
     let findings: serde_json::Value = serde_json::from_str(&out).expect("a document");
     let of = |check: &str| {
@@ -112,7 +112,7 @@ async fn a_dead_member_is_replaced_at_its_own_address_and_a_running_one_is_not()
         }
         assert!(began.elapsed() < 2 * PATIENCE, "{text}");
     }
-    until(&at, "doctor", |out| out.contains("3 of 3 voting members are well")).await;
+    until(&at, "doctor", |out| out.contains("3 of 3 voting members are healthy")).await;
 }
 
 #[tokio::test]

@@ -83,7 +83,7 @@ async fn ephemeral_data_is_gone_at_the_end() {
     let folder = tempfile::tempdir().expect("a folder");
     let data_dir = folder.path().join("data");
     let (mut dev, text) = Process::dev(&data_dir, free_ports(), &["--ephemeral"]).await;
-    assert!(text.contains("removed at the end"), "{text}");
+    assert!(text.contains("removed on exit"), "{text}");
     let (status, _) = dev.end(Signal::INT).await;
     assert!(status.success(), "{status}");
     assert!(!data_dir.exists());

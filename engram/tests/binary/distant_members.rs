@@ -201,9 +201,9 @@ async fn a_dead_member_costs_no_snapshot_and_comes_back_over_a_line_that_is_narr
     let (began, mut ticks) = (Instant::now(), tokio::time::interval(ms(100)));
     while began.elapsed() < ms(3000) {
         ticks.tick().await;
-        assert_eq!(distant.count(leads, "saved snapshot to disk"), 0, "nobody could take one");
+        assert_eq!(distant.count(leads, "saved snapshot to disk"), 0, "no member could receive a snapshot");
     }
-    let warnings = distant.count(leads, "peer does not answer");
+    let warnings = distant.count(leads, "peer does not respond");
     assert!(warnings <= 2, "{warnings} lines, one for each start at most");
 
     distant.lines[2].set_speed(LineSpeed { bytes_per_s: 2 * LARGE, ..LineSpeed::LOCAL });
@@ -217,7 +217,7 @@ async fn a_dead_member_costs_no_snapshot_and_comes_back_over_a_line_that_is_narr
     assert_eq!(late.get("key").await.as_deref(), Some("value"));
     // The interrupted 1 MiB chunk is sent again, but not the four chunks that had arrived.
     assert!(brought() < 19 * LARGE / 2, "{} bytes for {} of data", brought(), 6 * LARGE);
-    assert_eq!(distant.count(leads, "saved snapshot to disk"), 1, "the second attempt went on");
+    assert_eq!(distant.count(leads, "saved snapshot to disk"), 1, "the second attempt resumed");
 }
 
 fn copy_folder(from: &Path, to: &Path) {
@@ -260,7 +260,7 @@ async fn a_member_whose_disk_was_put_back_says_so_and_what_to_do_here_and_on_the
     let said = String::from_utf8_lossy(&ended.stderr);
     for words in ["put back to an older state", "Remove the member from the cluster"] {
         assert!(said.contains(words), "no {words:?} in:\n{said}");
-        eventually("the leader says so", || distant.log(leads).contains(words)).await;
+        eventually("the leader logs it", || distant.log(leads).contains(words)).await;
     }
     members[leads].put("key", "tomorrow").await;
 }

@@ -46,7 +46,7 @@ async fn a_frozen_member_is_named_even_if_it_is_the_first_endpoint() {
     let folder = tempfile::tempdir().expect("a folder");
     let (members, at) = three(folder.path()).await;
     members[0].signal(Signal::STOP);
-    let wanted = [("warning\tmembers", "n0 does not answer"), ("warning\tquorum", "2 of 3")];
+    let wanted = [("warning\tmembers", "n0 does not respond"), ("warning\tquorum", "2 of 3")];
     until_reported(&at, &wanted).await;
 }
 

@@ -35,7 +35,7 @@ async fn signals_that_end_no_go_program_end_no_member() {
     assert_eq!(process.get("a").await.as_deref(), Some("1"), "nohup keeps it alive");
     process.signal(Signal::TERM);
     let (status, _) = process.end(Signal::TERM).await;
-    assert!(status.success(), "two signals at once are one wish: {status}");
+    assert!(status.success(), "two simultaneous signals count as one: {status}");
 }
 
 /// Starts a member whose log goes to `stderr`, and waits until it accepts connections.
@@ -49,7 +49,7 @@ async fn with_log_to(stderr: Stdio, data_dir: &Path) -> Process {
     let deadline = std::time::Instant::now() + PATIENCE;
     let mut pause = tokio::time::interval(std::time::Duration::from_millis(20));
     while tokio::net::TcpStream::connect(("127.0.0.1", port)).await.is_err() {
-        let ended = process.child.try_wait().expect("it can be asked");
+        let ended = process.child.try_wait().expect("its status is readable");
         assert!(ended.is_none(), "it ended: {ended:?}");
         assert!(std::time::Instant::now() < deadline, "it does not serve");
         pause.tick().await;
@@ -79,7 +79,7 @@ async fn a_member_goes_on_without_its_log() {
 
     let (mut reader, writer) = std::io::pipe().expect("a pipe");
     let mut process = with_log_to(writer.into(), &folder.path().join("gone")).await;
-    reader.read_exact(&mut [0; 16]).expect("it says something");
+    reader.read_exact(&mut [0; 16]).expect("it writes a log line");
     drop(reader);
     talks_and_lives(&mut process).await;
 }

@@ -236,7 +236,7 @@ async fn an_anonymous_user_gets_health_and_version_alone() {
     }
     let wrong = kubectl.as_user(port, "wrong", "{token: wrong}");
     let (code, text) = wrong.run("get --raw /healthz").await;
-    assert_eq!(code, 1, "a wrong token is refused everywhere: {text}");
+    assert_eq!(code, 1, "a wrong token is rejected on every path: {text}");
 }
 
 #[tokio::test]

@@ -50,7 +50,7 @@ async fn a_quorum_over(scheme: &str, more: &str) {
     let mut back = member(folder.path(), at, &peers, more).await;
     assert_eq!(back.get("a").await.as_deref(), Some("2"));
     let (status, _) = back.end(Signal::TERM).await;
-    assert!(status.success() && !socket(at).exists(), "{status}: and takes it away at its end");
+    assert!(status.success() && !socket(at).exists(), "{status}: a clean stop removes the socket");
 }
 
 #[tokio::test]

@@ -79,7 +79,7 @@ async fn one_member_grows_to_two_and_three_and_serves_meanwhile() {
     let words: Vec<&str> = ["ctl", &at].into_iter().chain(again.split(' ')).collect();
     let (began, (code, _, error)) = (Instant::now(), run(&words).await);
     assert!(code != 0 && error.contains("not enough started members"), "{error}");
-    assert!(began.elapsed() < ANSWERED_WITHIN, "the refusal took {:?}", began.elapsed());
+    assert!(began.elapsed() < ANSWERED_WITHIN, "the rejection took {:?}", began.elapsed());
 
     one.kill().await;
     one = Process::server(engram(), &["server"], &data_dir, first).await;

@@ -79,7 +79,7 @@ async fn a_machine_joins_only_the_cluster_that_its_token_names() {
     admin.prepare().await.expect("the rights");
     let deadline = tokio::time::Instant::now() + PATIENCE;
     while !refuses(folder, &join(&token), "").await.contains(MISSING) {
-        assert!(tokio::time::Instant::now() < deadline, "a valid token is refused");
+        assert!(tokio::time::Instant::now() < deadline, "a valid token is rejected");
     }
     for (token, words) in [
         (format!("{token}.{}", sha256_hex(admin.endpoint.ca_data.as_bytes())), MISSING),

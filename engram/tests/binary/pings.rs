@@ -176,7 +176,7 @@ async fn who_pings_too_often_is_shown_out_as_by_etcd() {
             asking.call(stream, "/etcdserverpb.KV/Range", RANGE_K, true).await;
             let ended = |frame: &Frame| frame.kind == HEADERS && frame.flags & END_STREAM != 0;
             asking.until(ended).await.expect("answered");
-            assert_eq!(asking.ping(2, NO_PAUSE).await, (2, None), "{port}: answers forgive");
+            assert_eq!(asking.ping(2, NO_PAUSE).await, (2, None), "{port}: responses reset the ping count");
         }
     }
 }
@@ -220,7 +220,7 @@ async fn a_client_that_answers_no_ping_is_left() {
     let (ports, _processes) = both(folder.path(), "http", more).await;
     for port in ports {
         let (began, mut silent) = (Instant::now(), BareClient::open(port).await);
-        silent.until(|frame| frame.kind == PING).await.expect("asked whether it is there");
+        silent.until(|frame| frame.kind == PING).await.expect("a keepalive ping");
         assert!(began.elapsed() >= Duration::from_millis(900), "{port}: not before its time");
         assert_eq!(silent.until(|frame| frame.kind == PING).await, None, "{port}: closed");
         let took = began.elapsed();

@@ -149,7 +149,7 @@ async fn handover() -> Duration {
         if now != before && now != 0 {
             break (began.elapsed(), term);
         }
-        assert!(began.elapsed() < PATIENCE, "nobody follows");
+        assert!(began.elapsed() < PATIENCE, "no new leader");
         pause.tick().await;
     };
     assert_eq!(next_term, term + 1);

@@ -39,7 +39,7 @@ async fn everything_acknowledged_is_there_after_a_kill() {
     let mut answers = server.watch().await.watch(requests).await.expect("opened").into_inner();
     assert!(answers.message().await.expect("no error").expect("an answer").created);
     let events = answers.message().await.expect("no error").expect("an answer").events;
-    assert_eq!(events[0].kv.as_ref().expect("a value").mod_revision, 2, "the past is there");
+    assert_eq!(events[0].kv.as_ref().expect("a value").mod_revision, 2, "the history is kept");
 }
 
 #[tokio::test]
@@ -105,7 +105,7 @@ async fn wrong_lines_end_with_code_2_and_a_reason() {
             &["server", "--data-dri", "x"],
             "flag provided but not defined: -data-dri; did you mean --data-dir?",
         ),
-        (&["server", "gateway", "start"], "`gateway` is refused"),
+        (&["server", "gateway", "start"], "`gateway` is not supported"),
         (&["sever"], "`sever` is not a command; did you mean `engram server`?"),
     ];
     for (words, reason) in rows {

@@ -164,7 +164,7 @@ async fn spans_from_both(
     while spans.iter().any(|spans| spans.len() < wanted) {
         let next = tokio::time::timeout(PATIENCE, received.recv()).await;
         let (resource, scope, span) = next
-            .unwrap_or_else(|_| panic!("no more is told after {spans:#?}"))
+            .unwrap_or_else(|_| panic!("no more spans after {spans:#?}"))
             .expect("the collector lives");
         assert_eq!(resource["service.name"], "store");
         assert_eq!(resource.len(), 2, "{resource:?}");
@@ -248,7 +248,7 @@ async fn without_a_rate_only_callers_decide_what_is_told() {
         tokio::time::timeout(PATIENCE, received.recv()).await.expect("in time").expect("told");
     assert_eq!(resource, BTreeMap::from([("service.name".to_owned(), "etcd".to_owned())]));
     assert_eq!(span.trace_id, CALLERS_TRACE);
-    assert!(received.try_recv().is_err(), "nothing else is told");
+    assert!(received.try_recv().is_err(), "no other span is sent");
 }
 
 /// Checks that requests stay fast and that the member stops in time with this collector.
@@ -276,7 +276,7 @@ async fn undisturbed(folder: &Path, collector: &str) {
     assert!(status.success() && took < Duration::from_secs(5), "{status} after {took:?}");
     let said = std::fs::read_to_string(&log).expect("a log");
     let complaints = said.matches("spans cannot be sent to the collector").count();
-    assert!(complaints <= 1, "said once, not {complaints} times");
+    assert!(complaints <= 1, "logged once, not {complaints} times");
 }
 
 #[tokio::test]

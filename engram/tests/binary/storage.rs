@@ -53,7 +53,7 @@ async fn create(storage: &EtcdStorage, key: &str) -> Revision {
 }
 
 async fn added(watcher: &mut Watcher) -> (String, Revision) {
-    match tokio::time::timeout(PATIENCE, watcher.next()).await.expect("told in time") {
+    match tokio::time::timeout(PATIENCE, watcher.next()).await.expect("an event in time") {
         Some(WatchEvent::Added(created)) => {
             (created.object().name().to_owned(), created.object().revision())
         }
@@ -92,7 +92,7 @@ async fn three_caches_over_three_members_are_as_one_while_their_leader_dies() {
                 Err(error) => assert!(Instant::now() < end, "{error}"),
             }
         };
-        assert_eq!(listed.items.len(), number + 1, "a write that was answered is listed");
+        assert_eq!(listed.items.len(), number + 1, "an acknowledged write is listed");
     }
     for watcher in &mut watchers {
         for wanted in &written {
@@ -123,5 +123,5 @@ async fn a_cache_goes_on_where_it_was_when_the_store_was_away() {
     assert_eq!(added(&mut watcher).await, ("y".to_owned(), second));
     cache.wait_passed(second).await.expect("passed");
     let quiet = tokio::time::timeout(Duration::from_millis(50), watcher.next()).await;
-    assert!(quiet.is_err(), "nothing is told twice: {quiet:?}");
+    assert!(quiet.is_err(), "no event is repeated: {quiet:?}");
 }

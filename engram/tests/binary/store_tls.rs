@@ -110,7 +110,7 @@ async fn invalid_files_end_the_start_with_their_names() {
         (flag("cafile", &it.path("empty")), "empty holds no PEM certificate"),
         (flag("keyfile", &it.path("empty")), "empty holds no PEM private key"),
         (flag("keyfile", &other.key), "other-key.pem as the key of"),
-        ("--etcd-keyfile=".to_owned(), "--etcd-certfile and --etcd-keyfile belong together"),
+        ("--etcd-keyfile=".to_owned(), "--etcd-certfile and --etcd-keyfile must be specified together"),
     ];
     for (more, wanted) in rows {
         let line = it.apiserver_line(&more);

@@ -233,7 +233,7 @@ async fn http_is_served_over_tls_and_a_new_certificate_without_a_restart() {
     let fitting = std::fs::read(&server.key).expect("read");
     std::fs::write(&server.key, kept).expect("written");
     let (_, meanwhile) = https(port, &ca, None, "/health").await;
-    assert_eq!(first, meanwhile, "it goes on with what it had");
+    assert_eq!(first, meanwhile, "the old certificate is kept");
     std::fs::write(&server.key, fitting).expect("written");
     let (answer, second) = https(port, &ca, None, "/health").await;
     assert!(answer.contains("true"), "{answer}");
@@ -424,7 +424,7 @@ async fn clients_come_over_unix_sockets_and_auto_tls() {
     let line = format!("--endpoints https://127.0.0.1:{port} --cacert {} get a", made.display());
     assert_eq!(etcdctl(&peers, &line).await.0, 0, "{line}");
     let (code, _, error) = run(&format!("ctl {line}").split(' ').collect::<Vec<_>>()).await;
-    assert_eq!(code, 0, "ours believes it too: {error}");
+    assert_eq!(code, 0, "engram ctl trusts it too: {error}");
     let (status, _) = process.end(rustix::process::Signal::TERM).await;
     assert!(status.success(), "{status}");
     assert!(!socket.exists() && !secure.exists(), "the sockets' files are gone");

@@ -65,17 +65,17 @@ impl Promise {
     pub fn says(self) -> &'static str {
         match self {
             Self::OneOrder => {
-                "Reads and writes take effect in one order, each while it is under way"
+                "Reads and writes take effect in one order, each between its request and response"
             }
             Self::StrictlySerializable => {
                 "Transactions over several keys are strictly serializable"
             }
             Self::RevisionRises => "The revision never falls",
-            Self::AnswersFit => "An answer shows the store as it was at the answer's revision",
+            Self::AnswersFit => "A response shows the store as of the response's revision",
             Self::WatchBegins => "A watch begins at the revision that it was opened at",
-            Self::WatchComplete => "A watch leaves out no change, or says that it was compacted",
-            Self::WatchInOrder => "A watch tells each change once, in order, as it was made",
-            Self::WatchWhole => "A watch tells the changes of one revision together",
+            Self::WatchComplete => "A watch delivers every change, or reports a compaction",
+            Self::WatchInOrder => "A watch delivers each change once, in order and unaltered",
+            Self::WatchWhole => "A watch delivers the changes of one revision together",
             Self::ProgressCovers => "A progress notification comes after what it covers",
             Self::LeaseLives => "A lease lives on while it is renewed in time",
             Self::LeaseEnds => "A lease that has ended cannot be renewed",

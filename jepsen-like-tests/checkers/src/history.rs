@@ -121,8 +121,8 @@ impl fmt::Display for Operation {
                 write!(out, "put {key:?} = {} if it is not there", QuotedValue(value))?;
             }
         }
-        let Some(returned_ns) = returned_ns else { return out.write_str("; no answer") };
-        write!(out, "; {} answer at revision {revision}", Seconds(*returned_ns))?;
+        let Some(returned_ns) = returned_ns else { return out.write_str("; no response") };
+        write!(out, "; {} response at revision {revision}", Seconds(*returned_ns))?;
         match action {
             ClientAction::Read { found }
             | ClientAction::Swap { outcome: Some(SwapOutcome::Refused(found)), .. } => {
@@ -183,14 +183,14 @@ mod tests {
         let refused = Some(SwapOutcome::Refused(found));
         let swap = ClientAction::Swap { expected: None, value: "v".into(), outcome: refused };
         let rows = [
-            (operation(None, write), "1.500 s client 3: put \"k\" = \"v\"; no answer"),
+            (operation(None, write), "1.500 s client 3: put \"k\" = \"v\"; no response"),
             (
                 operation(answered, ClientAction::Read { found: None }),
-                "1.500 s client 3: get \"k\"; 2.000 s answer at revision 7: it is not there",
+                "1.500 s client 3: get \"k\"; 2.000 s response at revision 7: it is not there",
             ),
             (
                 operation(answered, swap),
-                "1.500 s client 3: put \"k\" = \"v\" if it is not there; 2.000 s answer at \
+                "1.500 s client 3: put \"k\" = \"v\" if it is not there; 2.000 s response at \
                  revision 7: it is \"w\", of revision 5",
             ),
         ];

@@ -55,11 +55,11 @@ pub fn check(lease: &LeaseRecord, gone: Option<(u64, i64)>) -> Option<Finding> {
     let (gone_ns, revision) = gone?;
     let LeaseRecord { id, key, renewals, revoked_ns } = lease;
     let ended =
-        format!("{} a watch tells: delete {key:?} at revision {revision}", Seconds(gone_ns));
+        format!("{} a watch reports: delete {key:?} at revision {revision}", Seconds(gone_ns));
     let shown = |renewal: &LeaseRenewal| {
         let LeaseRenewal { sent_ns, returned_ns, ttl_s } = renewal;
         let (sent, returned) = (Seconds(*sent_ns), Seconds(*returned_ns));
-        format!("{sent} renew lease {id:x}; {returned} answer: {ttl_s} s to live")
+        format!("{sent} renew lease {id:x}; {returned} response: TTL {ttl_s} s")
     };
     if let Some(late) = renewals.iter().find(|renewal| renewal.sent_ns > gone_ns) {
         return Some(Finding {

@@ -177,7 +177,7 @@ fn real_time(operations: &[Operation]) -> Vec<Finding> {
             (operation.revision < known.revision).then(|| Finding {
                 promise: Promise::RevisionRises,
                 text: format!(
-                    "The store answered at revision {}, although it had answered at revision {} \
+                    "The store returned revision {}, although it had returned revision {} \
                      before this request was sent.",
                     operation.revision, known.revision
                 ),

@@ -120,7 +120,7 @@ pub fn check(order: &[StoreChange], watch: &WatchRecord) -> Option<Finding> {
     }
     let missing = reading.next().filter(|missing| missing.revision <= watch.complete_to)?;
     let text =
-        format!("It was told of later changes, or waited for them, but never of: {missing}.");
+        format!("It received or waited for later changes, but never received: {missing}.");
     let last = watch.responses.len().saturating_sub(1);
     Some(reading.finding((Promise::WatchComplete, text), last))
 }
@@ -160,19 +160,19 @@ impl<'a> WatchCursor<'a> {
     /// Checks the next received change and returns the violation, if any.
     fn misplaced(&self, change: &StoreChange) -> Option<Wrong> {
         if change.revision < self.watch.start_revision {
-            let text = format!("It was told of a change before that: {change}.");
+            let text = format!("It received a change from before that: {change}.");
             return Some((Promise::WatchBegins, text));
         }
         if change.revision <= self.covered {
             let text = format!(
-                "A progress notification had said that everything up to revision {} was told; \
+                "A progress notification had reported all changes up to revision {} as delivered; \
                  then came: {change}.",
                 self.covered
             );
             return Some((Promise::ProgressCovers, text));
         }
         let Some(next) = self.next() else {
-            let text = format!("It was told of a change that the store did not make: {change}.");
+            let text = format!("It received a change that the store did not make: {change}.");
             return Some((Promise::WatchInOrder, text));
         };
         if next == change {
@@ -186,13 +186,13 @@ impl<'a> WatchCursor<'a> {
                 _ => format!(" and {} more changes", skipped - 1),
             };
             let text = format!(
-                "It was told revision {}, but not what came before: {next}{more}. It was not \
+                "It received revision {}, but not the earlier change: {next}{more}. It was not \
                  cancelled either.",
                 change.revision
             );
             return Some((Promise::WatchComplete, text));
         }
-        let text = format!("It was told: {change}. What it had to be told next is: {next}.");
+        let text = format!("It received: {change}. The next change should have been: {next}.");
         Some((Promise::WatchInOrder, text))
     }
 
@@ -200,7 +200,7 @@ impl<'a> WatchCursor<'a> {
         self.covered = self.covered.max(revision);
         let missing = self.next().filter(|next| next.revision <= revision)?;
         let text = format!(
-            "A progress notification said that everything up to revision {revision} was told, \
+            "A progress notification reported all changes up to revision {revision} as delivered, \
              although this was not: {missing}."
         );
         Some((Promise::ProgressCovers, text))
@@ -220,7 +220,7 @@ impl<'a> WatchCursor<'a> {
         }
         (revision <= self.covered).then(|| {
             let text = format!(
-                "A progress notification had said that everything up to revision {} was told; \
+                "A progress notification had reported all changes up to revision {} as delivered; \
                  then the watch was cancelled, as it still needed what was compacted at revision \
                  {revision}.",
                 self.covered
@@ -364,7 +364,7 @@ mod tests {
     fn a_finding_tells_what_happened_and_shows_it() {
         let kinds = [ResponseKind::Created, response_of(&[(3, "b")])];
         let finding = check(&order(), &watch(4, &kinds, 0)).expect("it is wrong");
-        let text = "A watch on m1 was opened at revision 4. It was told of a change before that: \
+        let text = "A watch on m1 was opened at revision 4. It received a change from before that: \
                     put \"b\" = \"b3\" at revision 3.";
         assert_eq!(finding.text, text);
         assert_eq!(finding.shown_by.len(), 2);

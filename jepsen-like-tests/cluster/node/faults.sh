@@ -13,7 +13,7 @@ check_interrupted_start() {
 
 check_input() {
   holds_now "a second node on the machine is refused" \
-    prints 'a node runs on this machine already' timeout 20 engram dev --containers --data-dir other
+    prints 'a node is already running on this machine' timeout 20 engram dev --containers --data-dir other
   holds_now "a file that is not an archive is named" prints 'cannot load /etc/hosts' engram node load-image /etc/hosts
   kubectl run missing --image=localhost/missing:1 >/dev/null
   holds "an image that does not exist is named" prints 'Failed to pull image "localhost/missing:1"' kubectl describe pod missing
@@ -23,7 +23,7 @@ check_programs() {
   local program
   for program in kubelet containerd kube-proxy coredns; do
     kill -KILL "$(pgrep --parent "${nodes[one]}" -x $program)"
-    holds "the death of $program is an event" prints "ProgramEnded.*$program ended (signal: 9" kubectl describe node one
+    holds "the death of $program is an event" prints "ProgramEnded.*$program exited (signal: 9" kubectl describe node one
   done
   kubectl create service clusterip web --tcp=80 >/dev/null
   web web-b

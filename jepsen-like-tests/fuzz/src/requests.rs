@@ -35,7 +35,7 @@ pub(crate) fn read(data: &[u8]) {
     let requests = requests(data);
     let states =
         [AnswerMode::Materialise, AnswerMode::Skip].map(|answers| apply(&requests, answers));
-    assert_eq!(states[0], states[1], "the state does not depend on who asks");
+    assert_eq!(states[0], states[1], "the response mode changed the state");
 }
 
 fn apply(requests: &[FuzzRequest], answers: AnswerMode) -> StoreSummary {

@@ -41,7 +41,7 @@ pub async fn disagreement(urls: &[String], patience: Duration) -> Result<Option<
 
 async fn state(url: &str) -> Result<StatePage> {
     let body = get(url, "/engram/state").await?;
-    serde_json::from_str(&body).with_context(|| format!("{url}/engram/state answered {body:?}"))
+    serde_json::from_str(&body).with_context(|| format!("{url}/engram/state returned {body:?}"))
 }
 
 /// Sends a plain HTTP GET request and returns the body, failing unless the status is 200.
@@ -52,7 +52,7 @@ pub async fn get(url: &str, path: &str) -> Result<String> {
     socket.write_all(request.as_bytes()).await?;
     let mut answer = String::new();
     socket.read_to_string(&mut answer).await?;
-    let (head, body) = answer.split_once("\r\n\r\n").context("an HTTP answer")?;
+    let (head, body) = answer.split_once("\r\n\r\n").context("an HTTP response")?;
     if !head.starts_with("HTTP/1.1 200") {
         bail!("{url}{path}: {}", head.lines().next().unwrap_or_default());
     }

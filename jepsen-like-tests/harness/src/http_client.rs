@@ -69,7 +69,7 @@ pub(crate) async fn ask(
         parse(&answer)
     };
     let answer = tokio::time::timeout(DEADLINE, asked).await;
-    answer.map_err(|_| anyhow!("{method} {path}: no answer"))?.context(path.to_owned())
+    answer.map_err(|_| anyhow!("{method} {path}: no response"))?.context(path.to_owned())
 }
 
 fn parse(answer: &[u8]) -> Result<GatewayAnswer> {

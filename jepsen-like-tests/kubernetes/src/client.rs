@@ -123,12 +123,12 @@ impl Client {
                     *kept = Some(sender);
                     return Ok(answer);
                 }
-                Ok(Err(error)) if fresh => return Err(error).context("asking"),
+                Ok(Err(error)) if fresh => return Err(error).context("sending the request"),
                 Ok(Err(_)) => {}
-                Err(_) => bail!("{method} {target}: no answer in {} s", ANSWER_DEADLINE.as_secs()),
+                Err(_) => bail!("{method} {target}: no response in {} s", ANSWER_DEADLINE.as_secs()),
             }
         }
-        bail!("{method} {target}: no answer")
+        bail!("{method} {target}: no response")
     }
 
     /// Passes each chunk of a successful response to `read`, without buffering the response.
@@ -149,7 +149,7 @@ impl Client {
             Ok::<_, hyper::Error>(head.status)
         };
         let status = tokio::time::timeout(ANSWER_DEADLINE, whole).await;
-        let status = status.with_context(|| format!("no answer to {target}"))??;
+        let status = status.with_context(|| format!("no response to {target}"))??;
         if status != StatusCode::OK {
             bail!("GET {target}: {status}");
         }
@@ -163,7 +163,7 @@ impl Client {
         let request = self.request("GET", target, headers, Bytes::new())?;
         let answer = tokio::time::timeout(ANSWER_DEADLINE, sender.send_request(request))
             .await
-            .with_context(|| format!("no answer to {target}"))??;
+            .with_context(|| format!("no response to {target}"))??;
         let (head, body) = answer.into_parts();
         let lines = Arc::new(Mutex::new(StreamLines::default()));
         let media = head.headers.get("content-type").and_then(|media| media.to_str().ok());

@@ -77,7 +77,7 @@ impl ApiCluster {
                 return Ok(number);
             }
         }
-        bail!("no member says that it leads")
+        bail!("no member reports itself as leader")
     }
 }
 

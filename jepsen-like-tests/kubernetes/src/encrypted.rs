@@ -51,7 +51,7 @@ pub async fn run(programs: &Programs, folder: &Path, provider: &str) -> Result<S
         let get = ["get", &path, "--print-value-only", "--endpoints", &endpoint];
         let stored = etcdctl(programs, &get).await?;
         let mark = format!("k8s:enc:{provider}:v1:k1:");
-        ensure!(stored.starts_with(&mark), "{} did not seal its Secret: {stored}", side.name);
+        ensure!(stored.starts_with(&mark), "{} did not encrypt its Secret: {stored}", side.name);
     }
     for (side, other) in [(&sides[0], &sides[1]), (&sides[1], &sides[0])] {
         let path = format!("{SECRETS}/{}", other.name);

@@ -104,7 +104,7 @@ async fn end(side: &Side) -> Result<String> {
     let options = Bytes::from(json!({"propagationPolicy": "Foreground"}).to_string());
     let json = [("Content-Type", "application/json")];
     let answer = side.client.ask("DELETE", &path("endless"), &json, options).await?;
-    ensure!(answer.status.is_success(), "the deletion is refused: {}", answer.status);
+    ensure!(answer.status.is_success(), "the deletion was rejected: {}", answer.status);
     pause::until("the deleted Job and its pods are gone", PATIENCE, async || {
         let left = pods_of(side, "endless").await.map_err(|error| format!("{error:#}"))?;
         let job = side.client.ask("GET", &path("endless"), &[], Bytes::new()).await;
@@ -128,7 +128,7 @@ async fn create(side: &Side, name: &str, script: &str, own: &Value) -> Result<()
     let json = [("Content-Type", "application/json")];
     let answer = side.client.ask("POST", &path(""), &json, Bytes::from(job.to_string())).await?;
     let said = String::from_utf8_lossy(&answer.body);
-    ensure!(answer.status.is_success(), "{name} is refused: {said}");
+    ensure!(answer.status.is_success(), "{name} was rejected: {said}");
     Ok(())
 }
 

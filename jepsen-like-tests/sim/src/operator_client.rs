@@ -51,7 +51,7 @@ impl OperatorClient {
         };
         let answer = process.answered(PATIENCE, call(&process)).await;
         let text = match &answer {
-            None => "no answer",
+            None => "no response",
             Some(Ok(_)) => "ok",
             Some(Err(status)) => status.message(),
         };

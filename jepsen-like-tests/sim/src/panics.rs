@@ -36,7 +36,7 @@ fn heard(info: &PanicHookInfo<'_>) -> bool {
         .downcast_ref::<&str>()
         .map(|text| (*text).to_owned())
         .or_else(|| payload.downcast_ref::<String>().cloned());
-    let text = text.unwrap_or_else(|| "a panic without words".to_owned());
+    let text = text.unwrap_or_else(|| "a panic without a message".to_owned());
     let place = info.location().map_or_else(String::new, |place| format!(" at {place}"));
     HEARD.with_borrow_mut(|heard| match heard {
         Some(heard) => {

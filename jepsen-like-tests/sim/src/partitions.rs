@@ -98,7 +98,7 @@ pub(crate) async fn majority_serves(cluster: &SimCluster, partition: Partition) 
     cluster.network.mend_all();
     let deadline = Instant::now() + LIVE_WITHIN;
     let is_settled = || are_alike(cluster) && cluster.leader().is_some();
-    eventually(cluster, deadline, "members are not alike after a partition", is_settled).await;
+    eventually(cluster, deadline, "members did not converge after a partition", is_settled).await;
 }
 
 /// Writes through `member` until a write succeeds.

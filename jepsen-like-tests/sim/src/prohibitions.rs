@@ -39,7 +39,7 @@ impl Prohibitions {
         for made in events {
             let revision = made.revision;
             if self.adding && made.events.iter().any(|event| event.kind == EventKind::Put) {
-                return Err(format!("revision {revision} sets a key, but there is no space"));
+                return Err(format!("revision {revision} sets a key, but the NOSPACE alarm is active"));
             }
             if self.strangers && made.events.iter().any(|event| event.key == STRANGERS_KEY) {
                 return Err(format!("revision {revision} was made by a stranger"));

@@ -88,7 +88,7 @@ pub fn run(settings: Settings) -> RunOutcome {
         .start_paused(true)
         .rng_seed(RngSeed::from_bytes(&settings.seed.to_le_bytes()))
         .build()
-        .expect("a runtime without sockets needs nothing of the system");
+        .expect("a runtime without I/O needs no system resources");
     let load = runtime.block_on(live(&world, &plan));
     drop(runtime);
     for panic in panics::take() {

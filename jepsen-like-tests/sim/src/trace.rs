@@ -41,7 +41,7 @@ impl Trace {
         let mut line = std::mem::take(&mut inner.line);
         line.clear();
         let written = write!(line, "{:>9.3} {what}", at.as_secs_f64());
-        written.expect("a String takes everything");
+        written.expect("writing to a String cannot fail");
         inner.hash = fnv(inner.hash, line.as_bytes());
         inner.count += 1;
         if self.keep {

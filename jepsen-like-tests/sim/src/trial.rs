@@ -38,7 +38,7 @@ pub(crate) async fn keeps_its_leader(cluster: &SimCluster, trial: Trial) {
     }
     let more = terms() - before;
     if more > 0 {
-        cluster.world.found(format_args!("{more} more leaders in a calm cluster: {trial:?}"));
+        cluster.world.found(format_args!("{more} leader changes in a healthy cluster: {trial:?}"));
     }
 }
 
@@ -69,7 +69,7 @@ async fn write_with_slow(cluster: &SimCluster, followers: &[usize]) {
         if cluster.leader() != leader {
             let now = process.member.leadership();
             let world = &cluster.world;
-            return world.found(format_args!("slow disks of others took the office: {now:?}"));
+            return world.found(format_args!("slow followers caused a leader change: {now:?}"));
         }
         let put = Request::Put(requests::put("slowly", "written", 0));
         // The write may time out; only the stability of the leader is checked here.
@@ -77,7 +77,7 @@ async fn write_with_slow(cluster: &SimCluster, followers: &[usize]) {
     }
     followers.iter().for_each(|follower| cluster.recover_disk(*follower));
     let deadline = Instant::now() + LIVE_WITHIN;
-    eventually(cluster, deadline, "members are not alike after slow syncs", || are_alike(cluster))
+    eventually(cluster, deadline, "members differ after slow syncs", || are_alike(cluster))
         .await;
 }
 
@@ -110,11 +110,11 @@ pub(crate) async fn finds_the_corrupt(cluster: &SimCluster) {
     let refused = requests::send(&process, put).await.err();
     if refused.as_ref().map(tonic::Status::message) != Some(EtcdError::Corrupt.message()) {
         let world = &cluster.world;
-        return world.found(format_args!("a write to a corrupt cluster was answered {refused:?}"));
+        return world.found(format_args!("a write to a corrupt cluster returned {refused:?}"));
     }
     let disarm = AlarmRequest { action: AlarmAction::Deactivate.into(), member_id, alarm };
     let disarmed = process.maintenance().alarm(disarm).await;
     cluster.world.note(format_args!("disarmed: {}", disarmed.is_ok()));
-    let what = "the alarm about a corrupt member does not come back";
+    let what = "the CORRUPT alarm was not raised again";
     eventually(cluster, Instant::now() + LIVE_WITHIN, what, || is_named(leader)).await;
 }

@@ -32,7 +32,7 @@ pub(crate) async fn settle(cluster: &SimCluster, watchers: &Watchers) {
     if !led.await {
         return;
     }
-    let what = "those that run are not the voters of the cluster";
+    let what = "the running members are not the voters of the cluster";
     if !eventually(cluster, deadline, what, || runs_as_listed(cluster)).await {
         return;
     }
@@ -44,18 +44,18 @@ pub(crate) async fn settle(cluster: &SimCluster, watchers: &Watchers) {
     // Wait for all leases to expire before comparing the members, because each expiry changes the
     // state.
     let ended = || cluster.world.leases.lock().living().is_none();
-    if !eventually(cluster, deadline, "a lease does not end", ended).await {
+    if !eventually(cluster, deadline, "a lease did not expire", ended).await {
         return;
     }
-    if !eventually(cluster, deadline, "members are not alike", || are_alike(cluster)).await {
+    if !eventually(cluster, deadline, "members did not agree", || are_alike(cluster)).await {
         return;
     }
     let newest = cluster.world.ledger.lock().newest();
-    let what = "watchers were not told everything";
+    let what = "watchers did not receive all events";
     if !eventually(cluster, deadline, what, || watchers.have_all(newest, &cluster.running())).await
     {
         let reached = watchers.reached();
-        cluster.world.found(format_args!("watchers came to {reached:?} of {newest}"));
+        cluster.world.found(format_args!("watchers reached {reached:?} of {newest}"));
     }
     let compacted = || {
         cluster.running().into_iter().all(|member| {
@@ -99,7 +99,7 @@ pub(crate) async fn write_through(cluster: &SimCluster, member: usize, deadline:
     let key = format!("settled{member}");
     loop {
         let Some(process) = cluster.process(member) else {
-            cluster.world.found(format_args!("m{member} does not run although all is healed"));
+            cluster.world.found(format_args!("m{member} is not running after healing"));
             return false;
         };
         let put = Request::Put(requests::put(&key, "settled", 0));
@@ -155,7 +155,7 @@ pub(crate) fn judge(cluster: &SimCluster, operations: &[Operation], refused: &[S
     }
     for value in refused {
         if let Some(revision) = order.wrote(value) {
-            world.found(format_args!("{value:?} was refused, but revision {revision} wrote it"));
+            world.found(format_args!("{value:?} was rejected, but revision {revision} wrote it"));
         }
     }
     for what in unlinearizable(&order, operations) {
@@ -187,7 +187,7 @@ fn states(cluster: &SimCluster) {
         }
         let mismatches = process.consensus().metrics().digest_mismatches;
         if mismatches > 0 {
-            world.found(format_args!("m{member} counted {mismatches} other digests of its peers"));
+            world.found(format_args!("m{member} counted {mismatches} digest mismatches"));
         }
         let ledger = world.ledger.lock();
         let newest = ledger.newest();

@@ -121,7 +121,7 @@ impl SimWatcher {
     /// *Errors*: a description of the first incorrect response.
     async fn watch(&mut self, process: &SimProcess) -> Result<(), String> {
         let (control, requests) = mpsc::unbounded_channel();
-        control.send(self.request()).expect("the receiver is here");
+        control.send(self.request()).expect("the receiver is alive");
         let requests = stream::unfold(requests, |mut requests| async move {
             requests.recv().await.map(|request| (request, requests))
         });
@@ -151,7 +151,7 @@ impl SimWatcher {
                         return Ok(());
                     }
                 }
-                Ok(None) => return Err("a watch ended without a word".to_owned()),
+                Ok(None) => return Err("a watch ended without a status".to_owned()),
                 Err(status) => return self.ended(&status).await,
             }
             self.dawdle(&control).await;
@@ -246,7 +246,7 @@ impl SimWatcher {
             // A new store has no event at its first revision.
             Some(1) if revision == 1 => Ok(true),
             next => {
-                Err(format!("progress {revision}, but the next revision to be told is {next:?}"))
+                Err(format!("progress {revision}, but the next expected revision is {next:?}"))
             }
         }
     }
@@ -258,14 +258,14 @@ impl SimWatcher {
             // A new store starts at revision 1, which no write created.
             let next = self.next.map(|next| next.max(2));
             if next != Some(revision) {
-                return Err(format!("told revision {revision}, but {next:?} is next"));
+                return Err(format!("received revision {revision}, but {next:?} is next"));
             }
             self.compare(process, revision, events)?;
             self.next = Some(revision + 1);
             self.reached.store(revision, Ordering::Relaxed);
         }
         let (number, process) = (self.number, process.observer.process);
-        self.cluster.world.note(format_args!("w{number} {process} told up to {:?}", self.next));
+        self.cluster.world.note(format_args!("w{number} {process} received up to {:?}", self.next));
         Ok(())
     }
 
@@ -277,7 +277,7 @@ impl SimWatcher {
         let actual: Vec<_> = actual.collect();
         let right = ledger.at(revision).map(|written| &written.changes);
         if right != Some(&actual) {
-            return Err(format!("revision {revision} was told as {actual:?}, but it is {right:?}"));
+            return Err(format!("revision {revision} arrived as {actual:?}, expected {right:?}"));
         }
         let compacted = process.reader().compacted_revision().0;
         for (event, change) in events.iter().zip(&actual).filter(|_| self.prev_kv) {
@@ -286,7 +286,7 @@ impl SimWatcher {
             let right = before.map(|(at, value)| (at, value.as_bytes()));
             // The previous value may have been removed by a compaction.
             if previous != right && !(previous.is_none() && compacted >= revision) {
-                return Err(format!("previous value of {change:?} told as {previous:?}"));
+                return Err(format!("previous value of {change:?} arrived as {previous:?}"));
             }
         }
         Ok(())

@@ -13,8 +13,8 @@ fn a_seed_has_one_trace() {
         assert_eq!(first.findings, Vec::<String>::new(), "seed {seed}: {}", first.plan);
         assert_eq!(first_difference(&first, &second), None);
         assert!(first.trace.count() > 100, "seed {seed} did something");
-        assert!(first.answered > 0, "clients of seed {seed} were answered");
-        assert!(first.leases.0 > 0, "somebody held a lease in seed {seed}");
+        assert!(first.answered > 0, "clients of seed {seed} got responses");
+        assert!(first.leases.0 > 0, "a client held a lease in seed {seed}");
     }
 }
 

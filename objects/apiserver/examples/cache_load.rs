@@ -34,7 +34,7 @@ fn key(number: usize) -> String {
 fn done(written: WriteOutcome) -> Revision {
     match written {
         WriteOutcome::Done { revision } => revision,
-        WriteOutcome::Changed { .. } => panic!("nobody else writes"),
+        WriteOutcome::Changed { .. } => panic!("there is no other writer"),
     }
 }
 
@@ -128,7 +128,7 @@ async fn watchers(storage: &MemoryStorage, cache: &Arc<Cache>, revisions: &mut [
     let events = (WATCHERS * CHANGES) as f64;
     println!(
         "{WATCHERS} watchers × {CHANGES} changes: {took:?} (writing alone {wrote:?}), \
-         {:.0} events/s, {} MB shown",
+         {:.0} events/s, {} MB delivered",
         events / took.as_secs_f64(),
         bytes / 1_000_000
     );

@@ -51,12 +51,12 @@ fn assert_observed<T: std::fmt::Display + PartialEq + std::fmt::Debug, E: std::f
                     Err(error) => panic!("{text} printed as {printed}: {error}"),
                 }
                 if let Some(message) = message {
-                    differences.push(format!("{text:?} is read, not refused: {message}"));
+                    differences.push(format!("{text:?} is accepted, but should fail: {message}"));
                 }
             }
             Err(error) if Some(error.to_string()) == message => {}
             Err(error) => differences.push(format!(
-                "{text:?}\n  ours     {error}\n  observed {}",
+                "{text:?}\n  Engram   {error}\n  observed {}",
                 message.unwrap_or_default()
             )),
         }

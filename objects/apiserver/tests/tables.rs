@@ -70,7 +70,7 @@ fn cells_of_every_row_are_those_observed() {
             {
                 let (ours, theirs) = (&ours["cells"], &theirs["cells"]);
                 differences
-                    .push(format!("{}\n  ours     {ours}\n  observed {theirs}", kind["kind"]));
+                    .push(format!("{}\n  Engram   {ours}\n  observed {theirs}", kind["kind"]));
             }
         }
     }

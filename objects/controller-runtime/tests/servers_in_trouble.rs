@@ -102,7 +102,7 @@ async fn a_server_that_closes_watches_at_once_is_asked_less_and_less() {
 async fn a_server_that_forgets_every_version_is_asked_less_and_less_for_all_objects() {
     let (requests, states) = followed(|_| format!("{STATE}{EXPIRED}"), SECONDS).await;
     assert!((2..=4).contains(&requests), "{requests} requests");
-    assert_eq!(requests, states, "each began anew");
+    assert_eq!(requests, states, "each request relists");
 }
 
 /// Starts a server that never responds. Returns a client, and a channel that receives the
@@ -126,13 +126,13 @@ async fn waits<T>(
 ) -> Duration {
     let mut call = std::pin::pin!(call);
     let _connection = tokio::select! {
-        _ = &mut call => panic!("it ended before the server was asked"),
+        _ = &mut call => panic!("the call ended before reaching the server"),
         connection = asked => connection,
     };
     // No more I/O will happen, so the clock can be paused and advanced automatically.
     tokio::time::pause();
     let began = Instant::now();
-    assert!(call.await.is_err(), "nobody answered");
+    assert!(call.await.is_err(), "the call times out");
     began.elapsed()
 }
 

@@ -87,6 +87,6 @@ mod tests {
         assert!(written.unseen(&owner, |_| None::<Arc<ConfigMap>>).is_some());
         assert!(written.unseen(&owner, |_| Some(Arc::new(at("9")))).is_some());
         assert!(written.unseen(&owner, |_| Some(Arc::new(at("11")))).is_none());
-        assert!(written.unseen(&owner, |_| Some(Arc::new(at("9")))).is_none(), "seen for good");
+        assert!(written.unseen(&owner, |_| Some(Arc::new(at("9")))).is_none(), "an observed write stays observed");
     }
 }

@@ -137,9 +137,9 @@ mod tests {
         let old = of_its_own_making("here.example", 2001);
         let named = of_its_own_making("another.example", 3000);
         assert!(believes(&trust(&[&good]), &good));
-        assert!(!believes(&trust(&[&named]), &good), "of somebody else");
-        assert!(!believes(&trust(&[]), &good), "nobody is believed");
-        assert!(!believes(&trust(&[&old]), &old), "its time is over");
+        assert!(!believes(&trust(&[&named]), &good), "not in the CA file");
+        assert!(!believes(&trust(&[]), &good), "nothing is trusted");
+        assert!(!believes(&trust(&[&old]), &old), "expired");
         assert!(!believes(&trust(&[&named]), &named), "for another name");
         let other_name = ServerName::try_from("another.example").expect("a name");
         assert!(believes(&trust(&[&named]).valid_for(Some(other_name)), &named));

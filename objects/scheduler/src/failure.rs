@@ -36,7 +36,7 @@ impl FailureReport {
     pub(super) async fn write(mut self, writer: Arc<SchedulerWriter>, health: Arc<TaskHealth>) {
         let result = health.guard_async(&self.pod.key, self.try_write(&writer)).await;
         if let Err(error) = result.unwrap_or_else(|| Err("the report panicked".to_owned())) {
-            tracing::info!(controller = "scheduler", key = %self.pod.key, error, "tried again");
+            tracing::info!(controller = "scheduler", key = %self.pod.key, error, "requeuing");
             self.failure.triggers.clear();
         }
         writer.tell(SchedulerInput::Park(self.pod.uid.clone(), self.failure.triggers));

@@ -26,7 +26,7 @@ pub(crate) fn any_object() -> (&'static Schema, TypeId) {
     static SHARED: OnceLock<(Schema, TypeId)> = OnceLock::new();
     let (schema, id) = SHARED.get_or_init(|| {
         let mut schema = parse_own(ANY).expect("a test reads it");
-        let id = schema.named("custom/v1.Object").expect("it stands in the text");
+        let id = schema.named("custom/v1.Object").expect("the type is defined in ANY");
         Arc::make_mut(&mut schema.types)[id.0 as usize].is_open = true;
         (schema, id)
     });

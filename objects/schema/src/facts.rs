@@ -196,7 +196,7 @@ impl FactsReader {
         let (group, version) = split_group_version(group_version);
         let id = TypeId(u32::try_from(self.schema.types.len()).map_err(|_| "too many types")?);
         if !self.schema.kinds.add(group, version, kind, id) {
-            return Err(format!("{group_version} {kind} stands twice"));
+            return Err(format!("{group_version} {kind} is defined twice"));
         }
         if let Some(deprecation) = resources::deprecation(words)? {
             self.schema.deprecations.add(group, version, kind, deprecation);
@@ -224,7 +224,7 @@ impl FactsReader {
         if self.schema.types().all(in_place) {
             Ok(self.schema)
         } else {
-            Err("a type stands twice".to_owned())
+            Err("a type is defined twice".to_owned())
         }
     }
 }

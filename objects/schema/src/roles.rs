@@ -148,7 +148,7 @@ mod tests {
         let text = "# none\nrole - edit a=b\n  collects c=d\n  core,apps pods get,list x\n  \
                     url /a,/b get\nbinding kube-system one Role two\n  ServiceAccount here/it\n  \
                     User joe";
-        let objects = read(text).expect("it holds to the format");
+        let objects = read(text).expect("the text is well-formed");
         assert_eq!(objects[0]["metadata"]["labels"]["a"], "b");
         assert_eq!(
             objects[0]["aggregationRule"],

@@ -38,7 +38,7 @@ fn bodies_are_read_and_refused_as_observed() {
             .map_err(|error| format!("{} ({})", error.in_body(), body_summary(&body)));
         if read.clone().err() != message {
             let body = String::from_utf8_lossy(&body).into_owned();
-            differences.push(format!("{body:?}\n  ours     {read:?}\n  observed {message:?}"));
+            differences.push(format!("{body:?}\n  engram   {read:?}\n  observed {message:?}"));
         }
     }
     assert!(differences.is_empty(), "{}", differences.join("\n"));

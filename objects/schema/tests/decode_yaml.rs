@@ -47,7 +47,7 @@ const MEANS_ELSE: &[(&str, &str)] = &[
     ("x: {1: a, \"1\": b}\n", "keys that are the same text in JSON are duplicates"),
     ("x: {c: 3, <<: *b}\n", "merged keys are not reported as duplicates"),
     ("x: {<<: [*b, *c]}\n", "merged keys are not reported as duplicates"),
-    ("x: \"\u{85}\"\n", "YAML 1.2 knows no line ends but two"),
+    ("x: \"\u{85}\"\n", "YAML 1.2 has only CR and LF as line breaks"),
     ("x: \n|\na: \n", "an empty block scalar needs its indentation"),
 ];
 
@@ -55,7 +55,7 @@ const MEANS_ELSE: &[(&str, &str)] = &[
 const READ_HERE: &[(&str, &str)] = &[
     ("%FOO\n", "a directive's mark within a document is text in YAML 1.2"),
     ("x: \"\\/\"\n", "YAML 1.2 escapes slashes, as JSON does"),
-    ("%YAML 1.2\n", "YAML 1.2 may say that it is"),
+    ("%YAML 1.2\n", "the YAML 1.2 version directive is supported"),
 ];
 
 fn is_listed(list: &[(&str, &str)], text: &str) -> bool {
@@ -80,7 +80,7 @@ fn documents_mean_what_was_observed() {
                         .push(format!("{text:?}\n  ours     {ours:?}\n  observed {theirs:?}"));
                 }
             }
-            Err(message) => differences.push(format!("{text:?} is refused here: {message}")),
+            Err(message) => differences.push(format!("{text:?} is rejected by Engram: {message}")),
         }
     }
     assert!(compared >= 240, "{compared} documents");

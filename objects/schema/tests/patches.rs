@@ -52,7 +52,7 @@ fn difference(case: &Value, outcome: Result<Value, PatchError>) -> Option<String
     match outcome {
         Ok(value) if observed < 300 => (value != case["result"])
             .then(|| format!("{name}:\n  ours     {value}\n  observed {}", case["result"])),
-        Ok(value) => Some(format!("{name}: done as {value}, refused: {}", case["message"])),
+        Ok(value) => Some(format!("{name}: got {value}, expected error: {}", case["message"])),
         Err(error) => {
             let ours = (u64::from(code(&error.class)), message(&error));
             let theirs = (observed, text(case, "message").to_owned());

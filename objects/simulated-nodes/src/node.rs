@@ -311,7 +311,7 @@ mod tests {
         let mut unknown = ready_since(10);
         let conditions = unknown.status.as_mut().and_then(|it| it.conditions.as_mut());
         conditions.expect("conditions")[3].status = "Unknown".to_owned();
-        assert!(is_due(&unknown, now), "somebody doubts the node: it answers at once");
+        assert!(is_due(&unknown, now), "a node marked Unknown reports immediately");
     }
 
     #[test]

@@ -21,10 +21,10 @@ fn answer(zone_name: &str, after: &str, line: &str) -> String {
 #[test]
 fn cron_lines_are_met_when_kubernetes_meets_them() {
     let path = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/cron_answers.txt");
-    let text = std::fs::read_to_string(path).expect("the answers");
+    let text = std::fs::read_to_string(path).expect("the golden file");
     let mut differences = Vec::new();
     for question in text.lines() {
-        let (question, wanted) = question.rsplit_once('|').expect("an answer");
+        let (question, wanted) = question.rsplit_once('|').expect("a result");
         let [zone, after, line] = question.splitn(3, '|').collect::<Vec<_>>()[..] else {
             panic!("{question}")
         };

@@ -191,7 +191,7 @@ where
     let bytes = plain.encode_to_vec();
     assert_eq!(bytes, spliced.encode_to_vec());
     assert_eq!(bytes.len(), spliced.encoded_len());
-    assert_eq!(spliced, &S::decode(&*bytes).expect("the twin decodes"));
+    assert_eq!(spliced, &S::decode(&*bytes).expect("the spliced type decodes"));
     assert_eq!(plain, &P::decode(Bytes::from(bytes)).expect("decodes"));
 }
 

@@ -24,7 +24,7 @@ const FILES: &[&str] = &[
 
 fn facts() -> String {
     let root = concat!(env!("CARGO_MANIFEST_DIR"), "/proto");
-    let files = protox::compile(FILES, [root]).expect("our own files compile");
+    let files = protox::compile(FILES, [root]).expect("the proto files compile");
     let pool = DescriptorPool::decode(files.encode_to_vec().as_slice()).expect("a whole set");
     let mut lines: Vec<String> = Vec::new();
     for service in pool.services() {

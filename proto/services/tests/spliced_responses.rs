@@ -122,7 +122,7 @@ impl Watch for FixedService {
 async fn range_answers_arrive_as_plain_key_values() {
     let mut client = KvClient::new(KvServer::new(FixedService));
     let request = RangeRequest { key: "a".into(), ..Default::default() };
-    let answer = client.range(request).await.expect("answers").into_inner();
+    let answer = client.range(request).await.expect("responds").into_inner();
     assert_eq!(answer.header, Some(header()));
     assert_eq!(answer.kvs, [kv("a"), kv("b")]);
     assert!(answer.more);
@@ -132,7 +132,7 @@ async fn range_answers_arrive_as_plain_key_values() {
 #[tokio::test]
 async fn streamed_ranges_arrive_piece_by_piece() {
     let mut client = KvClient::new(KvServer::new(FixedService));
-    let stream = client.range_stream(RangeRequest::default()).await.expect("answers").into_inner();
+    let stream = client.range_stream(RangeRequest::default()).await.expect("responds").into_inner();
     let pieces: Vec<_> = stream.collect().await;
     let keys: Vec<_> = pieces
         .into_iter()
@@ -144,13 +144,13 @@ async fn streamed_ranges_arrive_piece_by_piece() {
 #[tokio::test]
 async fn write_answers_arrive_as_plain_key_values() {
     let mut client = KvClient::new(KvServer::new(FixedService));
-    let put = client.put(PutRequest::default()).await.expect("answers").into_inner();
+    let put = client.put(PutRequest::default()).await.expect("responds").into_inner();
     assert_eq!(put.prev_kv, Some(kv("a")));
-    let delete = client.delete_range(DeleteRangeRequest::default()).await.expect("answers");
+    let delete = client.delete_range(DeleteRangeRequest::default()).await.expect("responds");
     assert_eq!(delete.into_inner().prev_kvs, [kv("a")]);
-    let txn = client.txn(TxnRequest::default()).await.expect("answers").into_inner();
+    let txn = client.txn(TxnRequest::default()).await.expect("responds").into_inner();
     let Some(response_op::Response::ResponsePut(put)) = &txn.responses[0].response else {
-        panic!("the answer of a put was sent");
+        panic!("expected a put response");
     };
     assert_eq!(put.prev_kv, Some(kv("a")));
 }
@@ -159,8 +159,8 @@ async fn write_answers_arrive_as_plain_key_values() {
 async fn watch_answers_arrive_as_plain_events() {
     let mut client = WatchClient::new(WatchServer::new(FixedService));
     let requests = tokio_stream::empty::<WatchRequest>();
-    let mut stream = client.watch(requests).await.expect("answers").into_inner();
-    let answer = stream.message().await.expect("no error").expect("an answer");
+    let mut stream = client.watch(requests).await.expect("responds").into_inner();
+    let answer = stream.message().await.expect("no error").expect("a response");
     assert_eq!(answer.watch_id, 5);
     let put = Event { r#type: 0, kv: Some(kv("a")), prev_kv: None };
     let delete = Event { r#type: 1, kv: Some(kv("b")), prev_kv: Some(kv("c")) };
@@ -170,7 +170,7 @@ async fn watch_answers_arrive_as_plain_events() {
 #[tokio::test]
 async fn an_error_arrives_with_its_code_and_text() {
     let mut client = KvClient::new(KvServer::new(FixedService));
-    let status = client.compact(CompactionRequest::default()).await.expect_err("refused");
+    let status = client.compact(CompactionRequest::default()).await.expect_err("rejected");
     let error = proto::status::EtcdError::from_message(status.message()).expect("in the table");
     assert_eq!(error, proto::status::EtcdError::Compacted);
     assert_eq!(i32::from(status.code()), error.code() as i32);

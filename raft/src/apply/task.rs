@@ -203,9 +203,9 @@ mod tests {
         failed.store(true, Ordering::Release);
         task.compact_step().expect_err("the error reaches the member's supervisor");
         std::thread::spawn(move || refuse_next(&jobs, StorageError::Injected("in a table")));
-        task.state().await.expect_err("there is no state to tell of");
+        task.state().await.expect_err("the state is unavailable");
         let message = task.durable().await.expect_err("the reason").to_string();
         assert_eq!(message, "injected fault: in a table");
-        task.durable().await.expect_err("told once; then there is nobody");
+        task.durable().await.expect_err("the thread exits after one error");
     }
 }

@@ -273,6 +273,6 @@ mod tests {
         waiters.replaced(2);
         waiters.begins(3);
         assert!(waiting.receiver.try_recv().is_err());
-        assert!(waiters.claim(&batch(&[7])).wants_answers(), "it may still be met");
+        assert!(waiters.claim(&batch(&[7])).wants_answers(), "the command may still be applied");
     }
 }

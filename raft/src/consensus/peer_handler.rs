@@ -79,7 +79,7 @@ impl Handler {
     fn in_raft_scope<T>(&self, make: impl FnOnce() -> T) -> T {
         let _on = self.core.runtime.enter();
         let scoped = Runtime::scope(self.core.config.seed, async { make() });
-        scoped.now_or_never().expect("making a stream does not wait")
+        scoped.now_or_never().expect("creating a stream does not wait")
     }
 
     async fn handle_heartbeat(&self, request: peer::AppendRequest) -> AppendAnswer {
@@ -398,7 +398,7 @@ fn answer(
 ) -> AppendAnswer {
     let result = result.map_err(stopped)?;
     let next = entered.lock().0.pop_front();
-    let (sequence, vote) = next.ok_or_else(|| convert::malformed("an answer to nothing"))?;
+    let (sequence, vote) = next.ok_or_else(|| convert::malformed("a response without a request"))?;
     Ok(respond(core, sequence, vote, &result))
 }
 

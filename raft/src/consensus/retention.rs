@@ -134,7 +134,7 @@ async fn cut(core: &Core, growth: &Growth, retention: &Retention) {
     if let Some(upto) = upto.checked_sub(1)
         && let Err(error) = core.raft.trigger().purge_log(upto).await
     {
-        tracing::debug!(%error, "the log is not cut: the core has stopped");
+        tracing::debug!(%error, "cannot purge the log: the Raft core has stopped");
     }
     // Order: request the purge before raising the floor closes a stream, or openraft would reopen
     // the same stream.

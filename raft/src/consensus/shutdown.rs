@@ -34,7 +34,7 @@ impl Consensus {
         self.core.stop.send_replace(true);
         self.core.batcher.close();
         if let Err(error) = self.core.flusher.flush().await {
-            tracing::warn!(%error, "stopping without a last flush: the log has the rest");
+            tracing::warn!(%error, "stopping without a final flush; the log will be replayed");
         }
         self.close().await;
     }

@@ -196,7 +196,7 @@ impl LocalIdentity {
             return self.check_mark(from, mark);
         }
         if marks.len() >= limits::KNOWN_PEERS_MAX {
-            tracing::error!(peer = %from, "too many peers were seen: a new one is refused");
+            tracing::error!(peer = %from, "too many peers were seen: rejecting a new peer");
             return Err(PeerError::Refused("too many peers were seen".to_owned()));
         }
         marks.insert(from.0, mark);
@@ -291,7 +291,7 @@ mod tests {
             assert!(ask(id).is_ok());
         }
         assert!(matches!(ask(2 + most), Err(PeerError::Refused(_))));
-        assert_eq!(ask(2), Ok(MemberId(2)), "who is known comes in");
+        assert_eq!(ask(2), Ok(MemberId(2)), "a known peer is accepted");
     }
 
     #[test]

@@ -242,11 +242,11 @@ mod tests {
     #[test]
     fn a_directory_in_use_is_refused() {
         let directory = tempfile::tempdir().expect("a temporary directory");
-        let first = RealLogFiles::open(directory.path()).expect("the first takes it");
+        let first = RealLogFiles::open(directory.path()).expect("the first open locks it");
         let second = RealLogFiles::open(directory.path()).expect_err("it is locked");
         assert!(second.to_string().contains("in use by another process"), "{second}");
         drop(first);
-        RealLogFiles::open(directory.path()).expect("the lock went with its owner");
+        RealLogFiles::open(directory.path()).expect("dropping releases the lock");
     }
 
     #[test]

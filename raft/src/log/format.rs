@@ -382,7 +382,7 @@ mod tests {
         );
         assert_eq!(hex(&bytes[48..53]), "1000000003");
         assert_eq!(hex(&bytes[57..73]), "01000000000000000200000000000000");
-        let header = GroupHeader::decode(&bytes).expect("a sound header");
+        let header = GroupHeader::decode(&bytes).expect("a valid header");
         assert_eq!((header.crc, header.stride_bytes()), (crc, 512));
         assert!(header.owns(&bytes[48..73]));
     }

@@ -75,24 +75,24 @@ fn check(files: &MemoryLogFiles, bytes: usize) {
     let shown = inspect_files(files, |_| records += 1);
     assert!(records * RECORD_HEADER_BYTES <= bytes, "no byte is read as two records");
     let Ok((log, driver, _)) = open(files) else { return };
-    assert!(shown.is_ok(), "what opens can be looked into");
+    assert!(shown.is_ok(), "a log that opens can be inspected");
     let found = Contents::of(&log);
     drop((log, driver));
-    let (log, mut driver, torn) = open(files).expect("what was recovered is sound");
+    let (log, mut driver, torn) = open(files).expect("a recovered log reopens");
     assert!(torn.is_none(), "a torn end is cut once");
-    assert!(Contents::of(&log) == found, "what was recovered is recovered again");
+    assert!(Contents::of(&log) == found, "a second recovery gives the same log");
     let index = found.last.map_or(0, |last| last.index + 1);
     let entry = Entry { log_id: log_id(u64::MAX, index), payload: Payload::Blank };
     let voted = encode_vote(&vote(u64::MAX, 9, true));
     log.save_vote(voted.clone(), Box::new(|_| ())).expect("an open log takes a vote");
     let appended = log.append([entry], Box::new(|_| ()));
-    assert!(appended.is_ok() == (index <= NUMBER_MAX), "an entry that follows is taken");
+    assert!(appended.is_ok() == (index <= NUMBER_MAX), "the next entry is accepted");
     if appended.is_err() {
         return;
     }
     driver.step_untimed();
     drop((log, driver));
-    let (log, ..) = open(files).expect("what was written is sound");
+    let (log, ..) = open(files).expect("the written log reopens");
     assert!(log.vote() == Some(voted), "the vote was written");
     let last = LogPosition { term: u64::MAX, index };
     assert!(log.ends() == (found.purged, Some(last)), "the entry was written");
@@ -118,7 +118,7 @@ impl Contents {
     fn of(log: &Log<Entry>) -> Self {
         let vote = log.vote().map(|bytes| bytes.to_vec());
         if let Some((bytes, vote)) = vote.as_deref().and_then(|b| Some((b, decode_vote(b)?))) {
-            assert!(encode_vote(&vote) == bytes, "a vote is written in one way");
+            assert!(encode_vote(&vote) == bytes, "a vote has only one encoding");
         }
         let (purged, last) = log.ends();
         let read = log.read(log.first_index(), u64::MAX, usize::MAX);
@@ -131,7 +131,7 @@ impl Contents {
         }
         if let (Ok(entries), Some(last)) = (&entries, last.filter(|last| Some(*last) != purged)) {
             let read = entries.last().map(|entry| (entry.term(), entry.index()));
-            assert!(read == Some((last.term, last.index)), "what is said to be there can be read");
+            assert!(read == Some((last.term, last.index)), "the reported last entry can be read");
         }
         Self { vote, committed: log.committed(), purged, last, entries }
     }
@@ -179,7 +179,7 @@ struct Layout {
 
 impl Layout {
     fn record(&mut self, kind: u8, payload: &[u8]) {
-        let length = u32::try_from(payload.len()).expect("at most what an u16 says");
+        let length = u32::try_from(payload.len()).expect("the length fits in a u16");
         self.body.extend(length.to_le_bytes());
         self.body.extend([kind, 0, 0, 0, 0]);
         self.body.extend(payload);

@@ -507,6 +507,6 @@ impl<E> Driver<E> {
 impl<E> Drop for Driver<E> {
     fn drop(&mut self) {
         // Also runs after a panic, so that no caller waits for ever for a sync.
-        self.give_up("nothing drives the raft log any more");
+        self.give_up("the raft log's writer has stopped");
     }
 }

@@ -183,7 +183,7 @@ impl<E: LogEntry> LogRecovery<'_, E> {
         let position =
             position_of(&record.payload).map(|(term, index)| LogPosition { term, index });
         let position = match position {
-            Some(position) if position.index > NUMBER_MAX => Err("an index that no log comes to"),
+            Some(position) if position.index > NUMBER_MAX => Err("an index that is out of range"),
             position => position.ok_or("a payload that is too short"),
         };
         match record.kind {

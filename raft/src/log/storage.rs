@@ -151,7 +151,7 @@ impl LogEntry for Entry {
     }
 
     fn encode(&self, to: &mut Vec<u8>) {
-        entry_to_message(self).encode(to).expect("a vector grows");
+        entry_to_message(self).encode(to).expect("encoding into a Vec cannot fail");
     }
 
     fn bytes(&self) -> usize {

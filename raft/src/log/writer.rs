@@ -275,7 +275,7 @@ impl LogWriter {
     /// Waits for a running background preallocation, if any, and adds its file to the spares.
     pub(crate) fn take_made(&mut self) -> io::Result<()> {
         let Some(making) = self.making.take() else { return Ok(()) };
-        let made = making.join().map_err(|_| io::Error::other("making a segment panicked"))?;
+        let made = making.join().map_err(|_| io::Error::other("segment preallocation panicked"))?;
         self.spares.push(made?);
         Ok(())
     }

@@ -93,7 +93,7 @@ mod tests {
         acknowledged.note(peer, 3, Some(log_id(1, 15)));
         assert!(missing(3, 21).is_ok());
         assert!(missing(3, 20).is_err());
-        assert!(missing(4, 20).is_ok(), "another leader asks anew");
+        assert!(missing(4, 20).is_ok(), "a new term starts afresh");
         acknowledged.note(peer, 4, Some(log_id(1, 5)));
         assert!(missing(4, 20).is_ok());
     }

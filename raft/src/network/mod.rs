@@ -218,7 +218,7 @@ impl LaneClient {
         call: impl Future<Output = Result<T, PeerError>>,
     ) -> Result<T, RPCError<TypeConfig>> {
         let answer = tokio::time::timeout(deadline, call).await;
-        let late = || PeerError::NoAnswer(format!("no answer within {} ms", deadline.as_millis()));
+        let late = || PeerError::NoAnswer(format!("no response within {} ms", deadline.as_millis()));
         match &answer {
             Ok(answer) => self.report(lane, answer.as_ref().err()),
             Err(_) => self.report(lane, Some(&late())),

@@ -56,17 +56,17 @@ impl Outages {
 
 fn fails(lane: Lane) -> &'static str {
     match lane {
-        Lane::Heartbeat | Lane::Requests => "peer does not answer",
-        Lane::Log => "peer does not take the log",
-        Lane::Snapshot => "peer needs a snapshot, which does not reach it",
+        Lane::Heartbeat | Lane::Requests => "peer does not respond",
+        Lane::Log => "peer does not accept log entries",
+        Lane::Snapshot => "peer needs a snapshot, but the transfer fails",
     }
 }
 
 fn works(lane: Lane) -> &'static str {
     match lane {
-        Lane::Heartbeat | Lane::Requests => "peer answers",
-        Lane::Log => "peer takes the log",
-        Lane::Snapshot => "peer takes snapshots",
+        Lane::Heartbeat | Lane::Requests => "peer responds",
+        Lane::Log => "peer accepts log entries",
+        Lane::Snapshot => "peer accepts snapshots",
     }
 }
 
@@ -87,8 +87,8 @@ mod tests {
             tokio::time::advance(Duration::from_millis(100)).await;
         }
         assert_eq!(lines, 10);
-        assert!(outages.note(peer, Lane::Heartbeat, None), "it is back");
-        assert!(!outages.note(peer, Lane::Heartbeat, None), "said once");
+        assert!(outages.note(peer, Lane::Heartbeat, None), "the recovery is logged");
+        assert!(!outages.note(peer, Lane::Heartbeat, None), "logged only once");
     }
 
     #[tokio::test(start_paused = true)]

@@ -107,7 +107,7 @@ impl AppendAnswers<'_> {
             // If no response is pending, the log is idle and the timeout does not run.
             waited = if self.window.is_empty() { Duration::ZERO } else { waited + LOOK_INTERVAL };
             if waited >= APPEND_ANSWER_MAX {
-                let text = "an append was not answered in time".to_owned();
+                let text = "timed out waiting for an append response".to_owned();
                 return Some(Err(PeerError::NoAnswer(text)));
             }
             if let Err(error) = self.check_log() {
@@ -122,7 +122,7 @@ impl AppendAnswers<'_> {
         match self.index {
             Some(index) if self.client.shared.log_floor.is_above(index) => {
                 tracing::info!(peer = %self.client.target(), "peer is too far behind for the log");
-                Err(PeerError::Refused("the log is cut: a snapshot is needed".to_owned()))
+                Err(PeerError::Refused("the log is purged: a snapshot is needed".to_owned()))
             }
             _ => Ok(()),
         }

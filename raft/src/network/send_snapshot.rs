@@ -52,7 +52,7 @@ impl LaneClient {
         soon(peer.hello(question)).await?;
         let copy = copies.reaching(position).await;
         let copy =
-            copy.map_err(|error| PeerError::Refused(format!("cannot make a checkpoint: {error}")))?;
+            copy.map_err(|error| PeerError::Refused(format!("cannot create a checkpoint: {error}")))?;
         let outgoing = OutgoingSnapshot::new(Arc::clone(&copy), vote, header);
         let held_bytes = soon(peer.snapshot(outgoing.offer())).await?.held_bytes;
         let transfer = peer.snapshot(outgoing.chunks(&held_bytes));
@@ -63,7 +63,7 @@ impl LaneClient {
 }
 
 async fn soon<T>(call: impl Future<Output = Result<T, PeerError>>) -> Result<T, PeerError> {
-    let late = || PeerError::NoAnswer(format!("no answer within {} s", ANSWER_MAX.as_secs()));
+    let late = || PeerError::NoAnswer(format!("no response within {} s", ANSWER_MAX.as_secs()));
     tokio::time::timeout(ANSWER_MAX, call).await.unwrap_or_else(|_| Err(late()))
 }
 
@@ -79,7 +79,7 @@ async fn while_it_moves<T>(
             return answer;
         }
         if copy.idle() >= limits::PARTIAL_SNAPSHOT_KEPT {
-            return Err(PeerError::NoAnswer("the peer takes nothing any more".to_owned()));
+            return Err(PeerError::NoAnswer("the snapshot transfer has stalled".to_owned()));
         }
     }
 }

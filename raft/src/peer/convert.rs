@@ -49,7 +49,7 @@ fn check_term(term: u64) -> Result<(), PeerError> {
 
 fn check_index(index: u64) -> Result<(), PeerError> {
     let sane = index <= limits::LOG_INDEX_MAX;
-    sane.then_some(()).ok_or_else(|| malformed(&format!("the index {index} is in no log")))
+    sane.then_some(()).ok_or_else(|| malformed(&format!("the index {index} is out of range")))
 }
 
 pub(crate) fn vote_to_message(vote: &Vote) -> peer::Vote {
@@ -264,17 +264,17 @@ mod tests {
     }
 
     fn refused(request: peer::AppendRequest) -> String {
-        append_from_message(request).expect_err("refused").to_string()
+        append_from_message(request).expect_err("rejected").to_string()
     }
 
     #[test]
     fn numbers_after_which_none_could_follow_are_refused() {
         let last = peer::LogId { term: 1, index: u64::MAX };
-        assert!(refused(append(Some(last), &[])).contains("in no log"));
+        assert!(refused(append(Some(last), &[])).contains("out of range"));
         let term = peer::LogId { term: u64::MAX, index: 1 };
         assert!(refused(append(Some(term), &[])).contains("out of range"));
         let commit = peer::AppendRequest { leader_commit: Some(last), ..append(None, &[]) };
-        assert!(refused(commit).contains("in no log"));
+        assert!(refused(commit).contains("out of range"));
         let vote = peer::Vote { term: u64::MAX, voted_for: 2, committed: false };
         let ask = peer::VoteRequest { vote: Some(vote), ..Default::default() };
         assert!(vote_request_from_message(&ask).is_err());

@@ -289,7 +289,7 @@ impl Ticket {
         let error = match result {
             Some(Ok(_)) => return,
             Some(Err(ClientWriteError::ForwardToLeader(forward))) => {
-                tracing::debug!(reason = ?forward.reason, "batch refused: not leading");
+                tracing::debug!(reason = ?forward.reason, "batch rejected: not the leader");
                 debug_assert!(matches!(
                     forward.reason,
                     ForwardReason::NotLeader

@@ -177,13 +177,13 @@ impl Receiver {
                 chunk = chunks.next() => chunk.and_then(|chunk| chunk.part),
             };
             match chunk.ok_or_else(|| PeerError::Refused("snapshot broken off".to_owned()))? {
-                Part::Begin(_) => return Err(convert::malformed("a second beginning")),
+                Part::Begin(_) => return Err(convert::malformed("a duplicate snapshot header")),
                 Part::Data(piece) => {
                     let receiving = Arc::clone(&self.receiving);
                     self.run(move || receiving.write(attempt, &piece)).await?;
                 }
                 Part::End(end) if end.total_bytes == total_bytes => break,
-                Part::End(_) => return Err(convert::malformed("a snapshot of another length")),
+                Part::End(_) => return Err(convert::malformed("a snapshot with the wrong length")),
             }
         }
         let (sink, files) = self.receiving.finish(attempt)?;

@@ -169,7 +169,7 @@ impl SnapshotReceiver {
             }
             Some(partial) => {
                 *incoming = Some(partial);
-                Err(convert::malformed("a snapshot of another length"))
+                Err(convert::malformed("a snapshot with the wrong length"))
             }
             None => Err(given_up()),
         }
@@ -212,7 +212,7 @@ impl PartialSnapshot {
         let arriving = arriving.ok_or_else(|| convert::malformed("a piece of no file"))?;
         let room_bytes = arriving.file.bytes - arriving.there_bytes;
         if piece.offset_bytes != arriving.there_bytes || piece.data.len() as u64 > room_bytes {
-            return Err(convert::malformed("a piece out of its place"));
+            return Err(convert::malformed("a snapshot chunk with a wrong offset or size"));
         }
         Ok(place)
     }
@@ -315,11 +315,11 @@ mod tests {
     async fn what_nobody_goes_on_with_is_removed() {
         let (receiving, _) = begun(&[file("a", b"whole")]);
         assert!(receiving.stale(6).is_none());
-        assert!(receiving.stale(7).is_some(), "the log has brought as much");
+        assert!(receiving.stale(7).is_some(), "the member caught up through the log");
         let (receiving, _) = begun(&[file("a", b"whole")]);
         tokio::time::advance(limits::PARTIAL_SNAPSHOT_KEPT).await;
-        let turn = receiving.turn().await.expect("nobody receives");
-        assert!(receiving.stale(6).is_none(), "somebody goes on with it");
+        let turn = receiving.turn().await.expect("no transfer is running");
+        assert!(receiving.stale(6).is_none(), "the transfer is being resumed");
         drop(turn);
         assert!(receiving.stale(6).is_some());
     }

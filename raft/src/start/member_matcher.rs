@@ -21,7 +21,7 @@ pub(crate) enum MemberMismatch {
     Count,
     #[error("PeerURLs: no match found for existing member ({id:x}, [{urls}])")]
     Unmatched { id: u64, urls: String },
-    #[error("member {0:?} is not among them")]
+    #[error("member {0:?} is not in the member list")]
     OwnName(String),
 }
 

@@ -427,7 +427,7 @@ fn warn_about_other_ids(config: &MemberConfig, identity: &Identity) {
     {
         tracing::warn!(
             cluster_id = %identity.cluster_id, member_id = %identity.member_id,
-            "the data directory was made with another initial cluster, which stays in force"
+            "the data directory was created with a different initial cluster, which still applies"
         );
     }
 }

@@ -216,7 +216,7 @@ impl TestCluster {
     /// Waits until all running members have applied the same index, and asserts that their state
     /// digests are equal.
     pub(crate) async fn assert_alike(&self) {
-        let digests = eventually("members alike", || {
+        let digests = eventually("common applied index", || {
             let mut states: Vec<_> =
                 self.running().map(|number| self.reader(number).digest_at_applied()).collect();
             let first = states[0];
@@ -267,7 +267,7 @@ pub(crate) fn get(reader: &Reader, key: &str) -> Option<String> {
     let request = RangeRequest { key: key.to_owned().into(), ..Default::default() };
     let response = reader.range(&request).expect("the read is served");
     let bytes = response.encode_to_vec();
-    let response = proto::etcdserverpb::RangeResponse::decode(&bytes[..]).expect("an answer");
+    let response = proto::etcdserverpb::RangeResponse::decode(&bytes[..]).expect("a valid response");
     let kv = response.kvs.into_iter().next()?;
     Some(String::from_utf8(kv.value.to_vec()).expect("text"))
 }

@@ -20,7 +20,7 @@ async fn a_wiped_member_is_told_that_it_was_bootstrapped() {
     cluster.put(wiped, "key", "value").await.expect("accepted");
     cluster.kill(wiped).await;
     wipe(&mut cluster, wiped);
-    let error = cluster.start(wiped).await.expect_err("refused");
+    let error = cluster.start(wiped).await.expect_err("the start is rejected");
     let id = cluster.nodes[wiped].id;
     assert!(matches!(error, StartError::AlreadyBootstrapped(_)));
     let message = error.to_string();

@@ -146,10 +146,10 @@ async fn a_removed_follower_hears_of_it_now_and_after_a_restart() {
         let consensus = cluster.consensus(removed).clone();
         async move { tokio::time::timeout(Duration::from_secs(10), consensus.removed()).await }
     };
-    await_removal(&cluster).await.expect("it is told");
+    await_removal(&cluster).await.expect("the removal is detected");
     cluster.stop(removed).await;
-    cluster.start(removed).await.expect("it starts, and asks");
-    await_removal(&cluster).await.expect("it is told again");
+    cluster.start(removed).await.expect("the removed member starts");
+    await_removal(&cluster).await.expect("the removal is detected again");
     let stays = cluster.consensus(leader).clone();
     let never = tokio::time::timeout(Duration::from_secs(60), stays.removed()).await;
     assert!(never.is_err(), "a member of the cluster is not removed");
@@ -164,14 +164,14 @@ async fn a_member_without_a_quorum_does_not_believe_that_it_was_removed() {
     }
     let alone = cluster.consensus(leader).clone();
     let removal = tokio::time::timeout(Duration::from_secs(60), alone.removed()).await;
-    assert!(removal.is_err(), "nobody can say so");
+    assert!(removal.is_err(), "no leader confirmed a removal");
 }
 
 #[tokio::test(start_paused = true)]
 async fn a_newcomer_that_is_not_expected_is_refused_in_etcds_words() {
     let mut cluster = TestCluster::settled(3).await;
     let (number, peer_urls) = newcomer(&mut cluster);
-    let refused = cluster.start(number).await.expect_err("nobody added it");
+    let refused = cluster.start(number).await.expect_err("the member was not added");
     assert!(matches!(&refused, StartError::Join(_)), "{refused}");
     assert!(refused.to_string().ends_with("member count is unequal"), "{refused}");
     let leader = cluster.leader().await;
@@ -185,7 +185,7 @@ async fn a_newcomer_that_is_not_expected_is_refused_in_etcds_words() {
     let moved = MemberChange::UpdatePeerUrls { id, peer_urls };
     cluster.consensus(leader).change_members(moved).await.expect("updated");
     cluster.nodes[number].id = id;
-    cluster.start(number).await.expect("now it is the one");
+    cluster.start(number).await.expect("the peer URLs match");
     // The learner loses its data and tries to join again.
     eventually("a learner that is known", || {
         (cluster.consensus(number).metrics().applied_index > 0).then_some(())
@@ -194,7 +194,7 @@ async fn a_newcomer_that_is_not_expected_is_refused_in_etcds_words() {
     cluster.kill(number).await;
     cluster.nodes[number].files = engram_raft::log::MemoryLogFiles::new();
     cluster.nodes[number].engines = store::engine::MemoryEngines::new();
-    let refused = cluster.start(number).await.expect_err("it was here before");
+    let refused = cluster.start(number).await.expect_err("it is already bootstrapped");
     assert!(matches!(refused, StartError::AlreadyBootstrapped(99)), "{refused}");
 }
 
@@ -225,7 +225,7 @@ async fn a_member_whose_peers_are_lost_goes_on_alone_with_its_data() {
     cluster.start(leader).await.expect("it starts");
     let returned = cluster.consensus(leader).clone();
     let removal = tokio::time::timeout(Duration::from_secs(10), returned.removed()).await;
-    removal.expect("it is told");
+    removal.expect("the removal is detected");
     assert!(lost.leadership().is_leader);
 }
 

@@ -84,7 +84,7 @@ async fn several_voters_wait_beside_a_learner_and_a_later_leader_lets_them_vote(
     let learner = MemberId(99);
     let peer_urls = vec!["http://learner:2380".to_owned()];
     let add = MemberChange::AddLearner { id: learner, peer_urls };
-    consensus.change_members(add).await.expect("pending voters are no learners");
+    consensus.change_members(add).await.expect("pending voters do not count as learners");
     // The three original voters still have a quorum after one of them is killed.
     cluster.kill(leader).await;
     let next = cluster.leader().await;
@@ -105,7 +105,7 @@ async fn several_voters_wait_beside_a_learner_and_a_later_leader_lets_them_vote(
         votes(&cluster, next, id).await;
     }
     let learner = known(&cluster, next, learner).expect("listed");
-    assert!(learner.is_learner && !learner.is_pending, "nobody asked for its vote: {learner:?}");
+    assert!(learner.is_learner && !learner.is_pending, "the learner was not promoted: {learner:?}");
     cluster.assert_alike().await;
 }
 

@@ -35,10 +35,10 @@ async fn a_member_whose_disk_was_put_back_ends_and_says_what_to_do() {
     cluster.kill(member).await;
     cluster.nodes[member].files = yesterday;
     cluster.nodes[member].engines = MemoryEngines::new();
-    cluster.start(member).await.expect("its disk is sound, only old");
+    cluster.start(member).await.expect("the disk is old but valid");
     let said = eventually("a reason", || cluster.consensus(member).failure()).await;
     assert!(said.contains("had acknowledged") && said.contains("empty data directory"), "{said}");
-    eventually("its end", || (!cluster.consensus(member).metrics().is_running).then_some(())).await;
+    eventually("member shutdown", || (!cluster.consensus(member).metrics().is_running).then_some(())).await;
 
     passes(Duration::from_secs(10)).await;
     let now = cluster.consensus(leader).leadership();

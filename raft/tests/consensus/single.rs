@@ -72,7 +72,7 @@ async fn state_is_flushed_and_the_log_is_cut_below_it() {
     for number in 0..200 {
         cluster.put(0, &format!("key{number}"), "value").await.expect("accepted");
     }
-    eventually("a cut log", || {
+    eventually("log purge", || {
         let metrics = cluster.consensus(0).metrics();
         assert!(metrics.cut_index <= metrics.flushed_index);
         (metrics.cut_index > 0).then_some(())

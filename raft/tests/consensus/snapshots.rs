@@ -22,7 +22,7 @@ async fn forgetful(size: usize) -> TestCluster {
 async fn write_until_cut(cluster: &TestCluster, leader: usize, beyond: u64) {
     let mut number = 0;
     while cluster.consensus(leader).metrics().cut_index <= beyond {
-        assert!(number < 10_000, "the log is never cut");
+        assert!(number < 10_000, "the log is never purged");
         cluster.put(leader, &format!("key{number}"), "some value").await.expect("accepted");
         number += 1;
         if number % 50 == 0 {
@@ -147,7 +147,7 @@ async fn a_piece_that_is_altered_on_its_way_is_sent_again() {
 async fn a_dead_member_that_needs_a_snapshot_costs_no_checkpoint() {
     let (mut cluster, leader, behind) = one_far_behind().await;
     passes(Duration::from_secs(60)).await;
-    assert_eq!(cluster.wire.snapshot_calls(), 0, "nobody is there to take one");
+    assert_eq!(cluster.wire.snapshot_calls(), 0, "no snapshot goes to a dead member");
     cluster.start(behind).await.expect("the member starts again");
     cluster.assert_alike().await;
     assert!(cluster.consensus(leader).leadership().is_leader);

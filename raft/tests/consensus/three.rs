@@ -89,7 +89,7 @@ async fn an_isolated_leader_says_so_and_accepts_nothing() {
     })
     .await;
     cluster.put(new, "key", "kept").await.expect("accepted");
-    eventually("an isolated leader without office", || {
+    eventually("step-down of the isolated leader", || {
         cluster.consensus(old).leadership().leader.is_none().then_some(())
     })
     .await;
@@ -191,7 +191,7 @@ async fn proposals_survive_a_change_of_leader_without_being_doubled() {
         let key = format!("k{number}");
         let stored = cluster.get(follower, &key).await.is_some();
         outcome.expect("no panic").unwrap_or_else(|error| panic!("{key}: {error}"));
-        assert!(stored, "{key} was answered and is not there");
+        assert!(stored, "{key} was acknowledged but is missing");
     }
     let revisions = cluster.nodes[follower].heard.revisions.lock().clone();
     assert_eq!(revisions.len(), 200, "each proposal is applied once");

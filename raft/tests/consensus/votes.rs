@@ -81,7 +81,7 @@ fn with_vote(files: &MemoryLogFiles, owner: LogOwner, vote: Option<Bytes>) -> Me
 async fn asks(cluster: &TestCluster, candidate: usize, voter: usize, term: u64) -> bool {
     let hello = async |number: usize| {
         let handler = cluster.consensus(number).peer_handler();
-        handler.hello(peer::HelloRequest::default()).await.expect("an answer")
+        handler.hello(peer::HelloRequest::default()).await.expect("a response")
     };
     let (of, to) = (hello(candidate).await, hello(voter).await);
     let header = peer::PeerHeader {
@@ -97,7 +97,7 @@ async fn asks(cluster: &TestCluster, candidate: usize, voter: usize, term: u64) 
         last_log_id: Some(peer::LogId { term: term - 1, index: 1000 }),
         leadership_transfer: true,
     };
-    let answer = cluster.consensus(voter).peer_handler().vote(request).await.expect("an answer");
+    let answer = cluster.consensus(voter).peer_handler().vote(request).await.expect("a response");
     answer.vote_granted
 }
 
@@ -112,7 +112,7 @@ async fn one_vote_in_a_term_is_kept_over_a_crash_and_none_is_given_once_it_is_lo
     cluster.isolate(voter);
     passes(Duration::from_secs(5)).await;
     let term = cluster.consensus(voter).leadership().term + 50;
-    assert!(asks(&cluster, leader, voter, term).await, "nobody has its vote yet");
+    assert!(asks(&cluster, leader, voter, term).await, "the voter has not voted yet");
     assert!(!asks(&cluster, third, voter, term).await, "a second vote in one term");
     cluster.kill(voter).await;
     cluster.start(voter).await.expect("the member starts again");

@@ -49,7 +49,7 @@ fn a_flipped_bit_of_the_last_group_cuts_it_while_nothing_tells_of_its_sync() {
     for at in 1536..1536 + GROUP_BYTES {
         let copy = files.fork(|| true);
         copy.damage(FIRST, at, 0x01);
-        let hand = ManualLog::open(&copy).expect("a torn tail is no damage");
+        let hand = ManualLog::open(&copy).expect("a torn tail is not corruption");
         assert_eq!(hand.all(), all[..2], "byte {at}");
     }
 }
@@ -57,7 +57,7 @@ fn a_flipped_bit_of_the_last_group_cuts_it_while_nothing_tells_of_its_sync() {
 #[test]
 fn a_flipped_bit_of_the_last_group_is_damage_once_the_mark_tells_of_it() {
     let (files, _) = three_groups();
-    let mut hand = ManualLog::open(&files).expect("a sound log");
+    let mut hand = ManualLog::open(&files).expect("a valid log");
     hand.append(vec![entry(1, 4, 40)]);
     hand.sync();
     hand.driver.tell_when_idle();
@@ -74,7 +74,7 @@ fn a_flipped_bit_of_the_last_group_is_damage_once_the_mark_tells_of_it() {
 fn a_write_torn_at_any_offset_is_cut_and_the_log_goes_on() {
     let (files, all) = three_groups();
     let before = files.bytes(FIRST).expect("the segment");
-    let mut hand = ManualLog::open(&files).expect("a sound log");
+    let mut hand = ManualLog::open(&files).expect("a valid log");
     hand.append(vec![entry(1, 4, 600), entry(1, 5, 600)]);
     hand.sync();
     drop(hand);
@@ -85,12 +85,12 @@ fn a_write_torn_at_any_offset_is_cut_and_the_log_goes_on() {
         let mut torn = before.clone();
         torn[..torn_at].copy_from_slice(&after[..torn_at]);
         copy.place(FIRST, torn);
-        let mut hand = ManualLog::open(&copy).expect("a torn tail is no damage");
+        let mut hand = ManualLog::open(&copy).expect("a torn tail is not corruption");
         assert_eq!(hand.all(), all, "torn at {torn_at}");
         let durable = hand.append(vec![entry(2, 4, 30)]);
         hand.sync();
         assert!(durable.load(std::sync::atomic::Ordering::Acquire));
-        let again = ManualLog::open(&copy.fork(|| false)).expect("a sound log");
+        let again = ManualLog::open(&copy.fork(|| false)).expect("a valid log");
         assert_eq!(again.all().last(), Some(&entry(2, 4, 30)), "torn at {torn_at}");
     }
 }
@@ -98,7 +98,7 @@ fn a_write_torn_at_any_offset_is_cut_and_the_log_goes_on() {
 #[test]
 fn a_torn_tail_is_told() {
     let (files, _) = three_groups();
-    assert!(!ManualLog::open(&files).expect("a sound log").torn);
+    assert!(!ManualLog::open(&files).expect("a valid log").torn);
     files.damage(FIRST, 1536 + 60, 0xff);
     assert!(ManualLog::open(&files).expect("a torn log").torn);
 }
@@ -144,7 +144,7 @@ fn a_vote_that_is_gone_is_damage_and_no_older_one_takes_its_place() {
             assert_eq!(offset, group as u64);
         }
     }
-    let hand = ManualLog::open(&files).expect("a sound log");
+    let hand = ManualLog::open(&files).expect("a valid log");
     assert_eq!(hand.log.vote(), Some(vote("for another")));
 }
 
@@ -299,7 +299,7 @@ fn an_entry_that_lies_in_the_place_of_another_is_not_handed_out() {
     driver.step_untimed();
     drop((log, driver));
     let (log, _driver, _) = open();
-    let refused = log.read(1, 2, usize::MAX).expect_err("it calls itself entry 2");
+    let refused = log.read(1, 2, usize::MAX).expect_err("the encoded index is 2");
     assert_eq!(refused.kind(), std::io::ErrorKind::InvalidData);
     assert_eq!(log.read(2, 3, usize::MAX).expect("that is entry 2").len(), 1);
 }
@@ -309,5 +309,5 @@ fn an_index_that_no_log_comes_to_is_not_taken() {
     let hand = ManualLog::open(&MemoryLogFiles::new()).expect("a new log");
     let beyond = Plain { term: 1, index: u64::MAX, payload: Vec::new() };
     let refused = hand.log.append([beyond], Box::new(|_| ()));
-    assert_eq!(refused.expect_err("refused").kind(), std::io::ErrorKind::InvalidInput);
+    assert_eq!(refused.expect_err("rejected").kind(), std::io::ErrorKind::InvalidInput);
 }

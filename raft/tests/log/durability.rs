@@ -147,7 +147,7 @@ fn run(steps: Vec<LogStep>) -> Result<(), TestCaseError> {
                     keep = keep.rotate_left(7).wrapping_mul(0x9E37_79B9_7F4A_7C15);
                     keep & 1 == 1
                 });
-                hand = ManualLog::open(&files).expect("a crash is no damage");
+                hand = ManualLog::open(&files).expect("a crash does not corrupt the log");
                 waiting.clear();
                 check_after_crash(&hand, &mut model)?;
             }
@@ -194,7 +194,7 @@ async fn a_commit_is_written_with_the_next_entry_or_in_a_pause() {
     }
     let mut groups = BTreeSet::new();
     let report = inspect_files(&files, |record| _ = groups.insert(record.offset / 512));
-    assert_eq!(report.expect("a sound log").committed, Some(LogPosition { term: 1, index: 10 }));
+    assert_eq!(report.expect("a valid log").committed, Some(LogPosition { term: 1, index: 10 }));
     assert_eq!(groups.len(), 11, "one for each entry, and one in the pause");
     log.close();
     driving.await.expect("no panic");
@@ -211,7 +211,7 @@ fn a_disk_error_is_final_and_no_sync_is_tried_again() {
     let refused = hand.log.append([entry(1, 2, 10)], ignore()).expect_err("the log has failed");
     assert!(refused.to_string().contains("disk failed"), "{refused}");
     let again = hand.log.save_vote(Bytes::from_static(b"v"), ignore());
-    assert!(again.is_err(), "the disk is well again, the log is not");
+    assert!(again.is_err(), "the log stays failed after the disk recovers");
 }
 
 #[test]
@@ -238,7 +238,7 @@ fn purged_segments_are_used_again_and_their_old_records_are_not_read() {
     }
     let names = files.list().expect("a list");
     assert!(names.len() <= 6, "two segments, spares, no more: {names:?}");
-    let again = ManualLog::open(&files.fork(|| false)).expect("a sound log");
+    let again = ManualLog::open(&files.fork(|| false)).expect("a valid log");
     assert_eq!(again.all(), [entry(1, 199, 1000), entry(1, 200, 1000)]);
 }
 
@@ -259,7 +259,7 @@ fn an_entry_longer_than_a_segment_gets_a_segment_of_its_length() {
     let mut hand = ManualLog::open(&files).expect("a new log");
     hand.append(vec![entry(1, 1, 10), entry(1, 2, 100_000), entry(1, 3, 10)]);
     hand.sync();
-    let again = ManualLog::open(&files.fork(|| false)).expect("a sound log");
+    let again = ManualLog::open(&files.fork(|| false)).expect("a valid log");
     assert_eq!(again.all(), [entry(1, 1, 10), entry(1, 2, 100_000), entry(1, 3, 10)]);
 }
 
@@ -279,7 +279,7 @@ fn what_a_failed_sync_lost_is_written_again_after_a_restart() {
     let durable = hand.append(vec![entry(1, 2, 10)]);
     hand.sync();
     assert!(durable.load(Ordering::Acquire));
-    let again = ManualLog::open(&files.fork(|| false)).expect("a sound log");
+    let again = ManualLog::open(&files.fork(|| false)).expect("a valid log");
     assert_eq!(again.all(), [entry(1, 1, 10), entry(1, 2, 10)]);
 }
 
@@ -306,7 +306,7 @@ fn entries_that_a_state_flushed_further_than_the_log_has_overruled_are_dropped()
     hand.sync();
     let applied = |term, index| LogPosition { term, index };
     assert!(!hand.log.drop_overruled(applied(7, 5)).expect("nothing to do"), "the same entry");
-    assert!(!hand.log.drop_overruled(applied(8, 12)).expect("nothing to do"), "a hole, no strife");
+    assert!(!hand.log.drop_overruled(applied(8, 12)).expect("nothing to do"), "a gap, no conflict");
     assert_eq!(hand.all().len(), 9);
     // The leader of term 8 wrote another entry 6; a crash took it from this log, not from the
     // state.
@@ -314,7 +314,7 @@ fn entries_that_a_state_flushed_further_than_the_log_has_overruled_are_dropped()
     hand.append(vec![entry(8, 7, 10)]);
     hand.sync();
     let files = files.fork(|| false);
-    let hand = ManualLog::open(&files).expect("a sound log");
+    let hand = ManualLog::open(&files).expect("a valid log");
     assert_eq!(hand.all(), [entry(8, 7, 10)]);
     assert_eq!(hand.log.ends().0, Some(applied(8, 6)));
 }

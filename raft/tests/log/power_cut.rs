@@ -194,7 +194,7 @@ fn lives(seed: u64, calls: u64) -> bool {
     Driver::step_untimed(&mut member.hand.driver);
     let last = member.now();
     drop(member);
-    let again = ManualLog::open(&third.fork(|| false)).expect("a sound log");
+    let again = ManualLog::open(&third.fork(|| false)).expect("a valid log");
     assert!(!again.torn, "seed {seed}, {calls} calls: a log that was synced has no torn tail");
     assert_eq!(LogContents::of(&again), last, "seed {seed}, {calls} calls");
     over

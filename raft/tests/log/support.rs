@@ -80,7 +80,7 @@ impl ManualLog {
         let done = Box::new(move |result: std::io::Result<()>| {
             raised.store(result.is_ok(), Ordering::Release);
         });
-        self.log.append(entries, done).expect("entries that follow");
+        self.log.append(entries, done).expect("contiguous entries");
         durable
     }
 
@@ -89,6 +89,6 @@ impl ManualLog {
     }
 
     pub(crate) fn all(&self) -> Vec<Plain> {
-        self.log.read(self.log.first_index(), u64::MAX, usize::MAX).expect("sound entries")
+        self.log.read(self.log.first_index(), u64::MAX, usize::MAX).expect("valid entries")
     }
 }

@@ -247,7 +247,7 @@ mod tests {
         let refuses = closed.local_addr().expect("bound");
         drop(closed);
         for addresses in [vec![silent, answers], vec![refuses, silent, silent, answers]] {
-            let connected = connect_first(addresses, None).await.expect("one of them answers");
+            let connected = connect_first(addresses, None).await.expect("one address responds");
             assert_eq!(connected.peer_addr().expect("connected"), answers);
         }
         assert!(connect_first(vec![silent, refuses], None).await.is_err());

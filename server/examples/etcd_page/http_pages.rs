@@ -39,25 +39,25 @@ const ENDPOINTS: &[HttpPage] = &[
     page("/metrics", "any", true, noted("text format 0.0.4", &["suite metrics", GATEWAY,
         "services/listeners::metrics_have_etcds_names_from_the_first_scrape"])),
     page("/version", "GET", false,
-        better("etcd's fields, and `engram`: our own version", &[GATEWAY, PAGES])),
+        better("etcd's fields, and `engram` with Engram's version", &[GATEWAY, PAGES])),
     page("/debug/vars", "any", false,
         partly("command line and Raft's state; no Go memory statistics", &[VARIABLES])),
     page("/debug/pprof/, /debug/pprof/cmdline", "any", false,
-        partly("with `--enable-pprof`; the list names what there is", &[GATEWAY, SWITCHED])),
+        partly("with `--enable-pprof`; the index lists the available pages", &[GATEWAY, SWITCHED])),
     page("/debug/pprof/{profile, symbol, trace, heap, goroutine, threadcreate, block, mutex, allocs}",
-        "any", false, missing("there is no Go runtime; answered 501", &[SWITCHED])),
+        "any", false, missing("there is no Go runtime; returns 501", &[SWITCHED])),
     page("/debug/requests", "GET", false,
         missing("with `--log-level=debug`, Go's traces of requests", &[])),
     page("/v3/…", "POST", false,
         noted("the JSON gateway, unless `--enable-grpc-gateway=false`", &[GATEWAY, SWITCHED])),
     page("/v2/…", "any", false,
-        noted("404, as any other path; `OPTIONS` is answered 200 everywhere", &[GATEWAY, PAGES])),
+        noted("404, as any other path; `OPTIONS` returns 200 on every path", &[GATEWAY, PAGES])),
     page("/engram/state", "GET", false,
-        better("ours: applied index, revision and digest of the state", &[STATE, "suite rounds"])),
+        better("Engram only: applied index, revision and digest of the state", &[STATE, "suite rounds"])),
     page("/console/", "GET", false, better("the web console; `/` redirects browsers to it",
         &["binary/console::every_file_is_served_as_written_under_a_strict_policy"])),
     page("/raft/…, /members, /leases…, /downgrade/enabled", "any", false,
-        missing("on peers' ports: members speak a protocol of their own", &[])),
+        missing("on peer ports: Engram members use their own protocol", &[])),
 ];
 
 /// Returns the sub-paths of `/livez` and `/readyz`, one per check.
@@ -103,7 +103,7 @@ pub(crate) fn tables() -> String {
          `{\"error\":…}` when they fail; each path also takes a WebSocket, one message per line.\n\
          The token is the header `Authorization`. All are the *same*, shown by `suite gateway`, \
          which\n\
-         asks each path of both servers, and holds random conversations in all spellings.\n\n\
+         calls each path on both servers and sends random requests in all JSON notations.\n\n\
          | path | RPC |\n|---|---|\n",
     );
     for path in GATEWAY_PATHS {

@@ -64,7 +64,7 @@ fn etcd_page() -> String {
     for (name, counts) in [
         ("RPCs", rpcs),
         ("fields of requests", requests),
-        ("fields of answers", answers),
+        ("fields of responses", answers),
         ("HTTP pages", pages),
         ("paths of the JSON gateway", paths),
         ("series of metrics, some in groups", metrics::counts()),

@@ -94,8 +94,8 @@ const EXPORTED: &[&str] = &[
 /// Series that appear only after their first event, as in etcd.
 const LATER: &[(&str, &str)] = &[
     ("etcd_server_client_requests_total", "with the first request"),
-    ("etcd_server_healthcheck", "with the first look at `/livez` or `/readyz`"),
-    ("etcd_server_healthchecks_total", "with the first look at `/livez` or `/readyz`"),
+    ("etcd_server_healthcheck", "with the first request to `/livez` or `/readyz`"),
+    ("etcd_server_healthchecks_total", "with the first request to `/livez` or `/readyz`"),
 ];
 
 /// etcd's metrics that Engram does not export, each with the reason.
@@ -110,7 +110,7 @@ const NOT_EXPORTED: &[(&str, &str)] = &[
     ("etcd_grpc_proxy_*", "there is no proxy"),
     ("etcd_mvcc_db_open_read_transactions", "reads hold no transaction"),
     ("etcd_network_peer_received_failures_total", "a broken message ends its connection"),
-    ("etcd_network_snapshot_receive_*", "the sender times the whole way"),
+    ("etcd_network_snapshot_receive_*", "the sender times the whole transfer"),
     ("etcd_server_go_version, go_*", "there is no Go runtime"),
     ("etcd_server_learner_promote_*", "not counted"),
     ("etcd_server_snapshot_apply_in_progress_total", "installing does not block the member"),
@@ -190,7 +190,7 @@ mod tests {
     fn all_that_the_mixin_reads_is_told_from_the_first_scrape() {
         let path = "/../jepsen-like-tests/harness/src/metrics/expressions.rs";
         let path = format!("{}{path}", env!("CARGO_MANIFEST_DIR"));
-        let expressions = std::fs::read_to_string(path).expect("the expressions are there");
+        let expressions = std::fs::read_to_string(path).expect("expressions.rs is readable");
         let is_part = |c: char| c.is_ascii_alphanumeric() || c == '_';
         let mut read: Vec<_> = expressions
             .split(|c: char| !is_part(c))

@@ -50,7 +50,7 @@ pub(crate) const RPCS: &[RpcSupport] = &[
     rpc(Service::Kv, "Compact",
         same(&[DIFF, GATEWAY, ETCDCTL, "services/kv::compaction_hides_old_revisions"])),
     rpc(Service::Watch, "Watch", better(
-        "ends within a second when its user may not read any more",
+        "ends within a second when its user loses read permission",
         &[DIFF, GATEWAY, ETCDCTL,
           "services/watch::requests_on_one_stream_are_answered_in_their_order",
           "services/auth_advisories::a_watch_ends_within_a_second_of_its_right"])),
@@ -58,7 +58,7 @@ pub(crate) const RPCS: &[RpcSupport] = &[
     rpc(Service::Lease, "LeaseRevoke", same(&[DIFF, GATEWAY, ETCDCTL, AUTH])),
     rpc(Service::Lease, "LeaseKeepAlive", same(&[DIFF, GATEWAY, ETCDCTL, AUTH])),
     rpc(Service::Lease, "LeaseTimeToLive", better(
-        "the time that is left survives elections and restarts; etcd's does when a gate is on",
+        "the remaining TTL survives elections and restarts; etcd needs a feature gate for that",
         &[DIFF, GATEWAY, ETCDCTL, AUTH,
           "services/lease::a_new_leader_of_three_goes_on_with_the_time_that_was_left"])),
     rpc(Service::Lease, "LeaseLeases", same(&[DIFF, GATEWAY, ETCDCTL, AUTH])),
@@ -67,19 +67,19 @@ pub(crate) const RPCS: &[RpcSupport] = &[
         "services/members::a_leader_that_is_removed_hands_over_first_and_its_name_is_forgotten",
         "services/members::a_follower_removes_itself_and_hears_of_it", DRILLS, ETCDCTL])),
     rpc(Service::Cluster, "MemberUpdate", better(
-        "peer URLs that cannot be read, or none, are refused",
+        "invalid or missing peer URLs are rejected",
         &[REFUSED, ETCDCTL, "suite ctl"])),
     rpc(Service::Cluster, "MemberList",
         same(&[ETCDCTL, "services/maintenance::the_member_list_names_this_member", LEARNED])),
     rpc(Service::Cluster, "MemberPromote", same(&[LEARNED, REFUSED, DRILLS, ETCDCTL])),
     rpc(Service::Maintenance, "Alarm", better(
-        "CORRUPT is raised within an election timeout, by comparing all the time",
+        "CORRUPT is raised within an election timeout, by continuous comparison",
         &["services/maintenance::alarms_are_set_listed_and_cleared", AUTH, GATEWAY, ETCDCTL,
           "services/corruption::the_member_that_differs_is_named_and_writes_are_refused_until_it_is_cleared"])),
     rpc(Service::Maintenance, "Status",
         same(&[ETCDCTL, "services/maintenance::status_tells_what_clients_parse"])),
     rpc(Service::Maintenance, "Defragment", better(
-        "reads and writes go on meanwhile",
+        "does not block reads or writes",
         &[GATEWAY, ETCDCTL, "services/maintenance::defragment_has_no_header"])),
     rpc(Service::Maintenance, "Hash", better(
         "equal on members with the same last entry; etcd's covers its whole file",

@@ -1,5 +1,5 @@
 //! Prints the page `docs/compatibility/flags.md`, for `cargo xtask generate`.
-#![expect(clippy::print_stdout, reason = "what it makes, it prints")]
+#![expect(clippy::print_stdout, reason = "prints the generated page")]
 
 mod proofs;
 

@@ -183,7 +183,7 @@ mod tests {
         assert_eq!(resolve("LeaseCheckpointPersist=true,LeaseCheckpoint=true"), Ok(Vec::new()));
         assert_eq!(resolve("InitialCorruptCheck=true"), Ok(Vec::new()));
         let notes = resolve("CompactHashCheck=false,SetMemberLocalAddr=true,PriorityRequest=true");
-        assert_eq!(notes.map(|notes| notes.len()), Ok(1), "of the one that is always on");
+        assert_eq!(notes.map(|notes| notes.len()), Ok(1), "only the always-on gate warns");
     }
 
     #[test]

@@ -14,7 +14,7 @@ pub(super) struct Values<'a>(pub(super) &'a FlagValues);
 
 impl Values<'_> {
     pub(super) fn text(&self, name: &str) -> &str {
-        self.0.or_default(Flag::find(name).expect("the name is a row of the table"))
+        self.0.or_default(Flag::find(name).expect("the name is in the flag table"))
     }
 
     pub(super) fn number(&self, name: &str) -> u64 {

@@ -170,7 +170,7 @@ async fn decide(member: &Member, question: &Question) -> Result<(LogId, Answered
             Ok((log_id, Answered::MemberPromote(answer)))
         }
         Question::LeaseKeepAlive(_) | Question::LeaseTimeToLive(_) => {
-            unreachable!("questions about leases are answered elsewhere")
+            unreachable!("lease requests are handled by the lease module")
         }
     }
 }

@@ -68,7 +68,7 @@ const OWN: &[(Service, &str, Own, &Bounds)] = &[
         "Range",
         Own {
             name: "etcd_server_range_duration_seconds",
-            help: "Time until a range was answered",
+            help: "Duration of range requests",
             labels: &[("success", "true")],
         },
         &RANGE_BOUNDS,
@@ -78,7 +78,7 @@ const OWN: &[(Service, &str, Own, &Bounds)] = &[
         "Hash",
         Own {
             name: "etcd_mvcc_hash_duration_seconds",
-            help: "Time of hashing the whole state",
+            help: "Duration of hashing the whole state",
             labels: &[],
         },
         &LONG_BOUNDS,
@@ -88,7 +88,7 @@ const OWN: &[(Service, &str, Own, &Bounds)] = &[
         "HashKV",
         Own {
             name: "etcd_mvcc_hash_rev_duration_seconds",
-            help: "Time of hashing the keys up to a revision",
+            help: "Duration of hashing the keys up to a revision",
             labels: &[],
         },
         &LONG_BOUNDS,
@@ -98,7 +98,7 @@ const OWN: &[(Service, &str, Own, &Bounds)] = &[
         "Snapshot",
         Own {
             name: "etcd_disk_backend_snapshot_duration_seconds",
-            help: "Time until a snapshot was sent to a client",
+            help: "Duration of sending a snapshot to a client",
             labels: &[],
         },
         &LONG_BOUNDS,
@@ -108,7 +108,7 @@ const OWN: &[(Service, &str, Own, &Bounds)] = &[
         "Defragment",
         Own {
             name: "etcd_disk_backend_defrag_duration_seconds",
-            help: "Time of compacting the files of the state",
+            help: "Duration of defragmenting the data files",
             labels: &[],
         },
         &TENTH_BOUNDS,

@@ -88,7 +88,7 @@ impl Export {
         let count = batch.len();
         let spans = batch.drain(..).map(|done| done.into_wire()).collect();
         let sent = timeout(within, self.export(spans)).await;
-        let sent = sent.unwrap_or_else(|_| Err(format!("no answer within {within:?}")));
+        let sent = sent.unwrap_or_else(|_| Err(format!("no response within {within:?}")));
         let (address, failed_before) = (&self.address, self.fails);
         self.fails = sent.is_err();
         match sent {

@@ -131,7 +131,7 @@ mod tests {
 
     #[tokio::test]
     async fn as_many_calls_are_told_as_the_rate_says() {
-        let spans = |samples| Spans::open(&settings(samples)).expect("it is an address");
+        let spans = |samples| Spans::open(&settings(samples)).expect("a valid address");
         assert_eq!(wanted(&spans(0), 100), 0);
         assert_eq!(wanted(&spans(SAMPLES_OF), 100), 100);
         let some = wanted(&spans(SAMPLES_OF / 4), 4000);
@@ -148,7 +148,7 @@ mod tests {
             samples: SAMPLES_OF,
         };
         for _ in 0..10 {
-            spans.start(&Request::new(()), None).expect("wanted").end(0);
+            spans.start(&Request::new(()), None).expect("sampled").end(0);
         }
         drop(spans);
         let mut kept = 0;

@@ -96,19 +96,19 @@ fn range(key: &str) -> pb::RangeRequest {
 }
 
 fn text<T: std::fmt::Debug>(answer: Result<T, Status>) -> String {
-    answer.expect_err("refused").message().to_owned()
+    answer.expect_err("rejected").message().to_owned()
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn the_switch_is_told_to_anybody() {
     let node = one_with(FLAGS).await;
-    let status = auth(&node).auth_status(pb::AuthStatusRequest {}).await.expect("told");
+    let status = auth(&node).auth_status(pb::AuthStatusRequest {}).await.expect("a status");
     let status = status.into_inner();
     assert_eq!((status.enabled, status.auth_revision), (false, 1));
     let refused = text(auth(&node).auth_enable(pb::AuthEnableRequest {}).await);
     assert_eq!(refused, "etcdserver: root user does not exist");
     switch_on(&node).await;
-    let status = auth(&node).auth_status(pb::AuthStatusRequest {}).await.expect("told");
+    let status = auth(&node).auth_status(pb::AuthStatusRequest {}).await.expect("a status");
     assert!(status.into_inner().enabled);
 }
 
@@ -132,7 +132,7 @@ async fn a_password_gives_a_token() {
     let options = Some(UserAddOptions { no_password: true });
     let request = pb::AuthUserAddRequest { name: "cert".into(), options, ..Default::default() };
     auth(&node).user_add(root.ask(request)).await.expect("added");
-    let refused = auth(&node).authenticate(ask("cert", "")).await.expect_err("refused");
+    let refused = auth(&node).authenticate(ask("cert", "")).await.expect_err("rejected");
     assert_eq!(refused.code(), Code::Unknown);
 
     node.kv().put(root.ask(put("k"))).await.expect("root may");
@@ -142,8 +142,8 @@ async fn a_password_gives_a_token() {
         request.metadata_mut().insert("authorization", value);
         request
     };
-    node.kv().range(bearer(token.clone())).await.expect("the other name of the token");
-    node.kv().range(bearer(format!("Bearer {token}"))).await.expect("with its HTTP word");
+    node.kv().range(bearer(token.clone())).await.expect("the authorization header works");
+    node.kv().range(bearer(format!("Bearer {token}"))).await.expect("the Bearer prefix works");
     let wrong = text(node.kv().range(As::token("abc.1").ask(range("k"))).await);
     assert_eq!(wrong, "etcdserver: invalid auth token");
     // A token with an index that the log will never reach is rejected without waiting.

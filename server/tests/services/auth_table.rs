@@ -295,7 +295,7 @@ fn kept_out(path: &str, answer: &Result<Option<Vec<u8>>, Status>) -> Option<Stri
         Ok(None) if path.ends_with("/Observe") => return Some("the end".to_owned()),
         // A rejected watch gets the reason in its first response.
         Ok(Some(first)) if path.ends_with("/Watch") => {
-            let answer = pb::WatchResponse::decode(first.as_slice()).expect("a watch answer");
+            let answer = pb::WatchResponse::decode(first.as_slice()).expect("a watch response");
             answer.cancel_reason
         }
         Ok(_) => return None,
@@ -329,8 +329,8 @@ async fn every_rpc_lets_in_whom_it_should_and_nobody_else() {
     let asked: BTreeSet<&str> = rows.iter().map(|row| row.0).collect();
     let described = described();
     let missing: Vec<_> = described.iter().filter(|path| !asked.contains(path.as_str())).collect();
-    assert!(missing.is_empty(), "no row says whom these serve: {missing:?}");
-    assert_eq!(asked.len(), described.len(), "a row for what does not exist");
+    assert!(missing.is_empty(), "these RPCs have no row: {missing:?}");
+    assert_eq!(asked.len(), described.len(), "a row names an unknown RPC");
     for (path, request, open) in rows {
         // Log in again for each row, because some rows change users, which invalidates tokens.
         let (root, user) = (login(&node, "root").await, login(&node, "user").await);
@@ -357,7 +357,7 @@ fn described() -> BTreeSet<String> {
     let root = concat!(env!("CARGO_MANIFEST_DIR"), "/../proto/messages/proto");
     let names = ["kv", "watch", "lease", "cluster", "maintenance", "auth", "lock", "election"];
     let files: Vec<String> = names.iter().map(|name| format!("etcd/{name}.proto")).collect();
-    let set = protox::compile(&files, [root]).expect("our own files compile");
+    let set = protox::compile(&files, [root]).expect("the proto files compile");
     let services = set
         .file
         .iter()

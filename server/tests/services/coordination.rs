@@ -40,7 +40,7 @@ async fn queued(node: &TestMember, prefix: &str, count: i64) {
 }
 
 fn refused<T: std::fmt::Debug>(answer: Result<T, Status>) -> (Code, String) {
-    let refusal = answer.expect_err("refused");
+    let refusal = answer.expect_err("rejected");
     (refusal.code(), refusal.message().to_owned())
 }
 

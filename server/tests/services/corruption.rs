@@ -73,7 +73,7 @@ impl PeerHandler for CorruptMember {
 }
 
 async fn errors(node: &TestMember) -> Vec<String> {
-    let status = node.maintenance().status(pb::StatusRequest {}).await.expect("told");
+    let status = node.maintenance().status(pb::StatusRequest {}).await.expect("a status");
     status.into_inner().errors
 }
 

@@ -24,7 +24,7 @@ async fn post_with(
     );
     stream.write_all(request.as_bytes()).await.expect("sent");
     let mut answer = String::new();
-    stream.read_to_string(&mut answer).await.expect("answered");
+    stream.read_to_string(&mut answer).await.expect("a response");
     let (head, body) = answer.split_once("\r\n\r\n").expect("a head and a body");
     let code = head.split_whitespace().nth(1).and_then(|code| code.parse().ok()).expect("a code");
     (code, head.to_owned(), body.to_owned())
@@ -109,7 +109,7 @@ async fn a_body_that_is_too_large_is_refused_and_holds_no_memory() {
     let node = one_with("--max-request-bytes 1000").await;
     let value = "A".repeat(800_000);
     let (code, body) = post(&node, "/v3/kv/put", &format!("{{\"value\":\"{value}\"}}")).await;
-    assert_eq!(code, 429, "the service refuses it: {body}");
+    assert_eq!(code, 429, "the service rejects it: {body}");
     assert!(body.contains("grpc: received message larger than max"), "{body}");
     let value = "A".repeat(4 << 20);
     let (code, body) = post(&node, "/v3/kv/put", &format!("{{\"value\":\"{value}\"}}")).await;

@@ -19,7 +19,7 @@ fn op(request: pb::request_op::Request) -> pb::RequestOp {
 }
 
 fn refusal<T: std::fmt::Debug>(answer: Result<tonic::Response<T>, Status>) -> (Code, String) {
-    let refused = answer.expect_err("it is refused");
+    let refused = answer.expect_err("rejected");
     (refused.code(), refused.message().to_owned())
 }
 
@@ -38,7 +38,7 @@ async fn a_put_is_read_back_with_a_full_header() {
     let request = pb::PutRequest { prev_kv: true, ..put("a", "2") };
     let answer = node.kv().put(request).await.expect("accepted").into_inner();
     assert_eq!(answer.prev_kv.expect("the old value").value, "1");
-    let answer = node.kv().range(range("a", "")).await.expect("answered").into_inner();
+    let answer = node.kv().range(range("a", "")).await.expect("a response").into_inner();
     assert_eq!((answer.count, answer.more), (1, false));
     let kv = &answer.kvs[0];
     assert_eq!((kv.create_revision, kv.mod_revision, kv.version), (2, 3, 2));
@@ -182,7 +182,7 @@ async fn a_range_stream_merges_to_the_range() {
         (range("x", "y"), 1),
     ];
     for (request, pieces) in rows {
-        let whole = node.kv().range(request.clone()).await.expect("answered").into_inner();
+        let whole = node.kv().range(request.clone()).await.expect("a response").into_inner();
         let (merged, came) = streamed(&node, request.clone()).await;
         assert_eq!(merged, whole, "{request:?}");
         assert_eq!(came, pieces, "{request:?}");

@@ -20,13 +20,13 @@ async fn grant(node: &TestMember, id: i64, ttl: i64) -> pb::LeaseGrantResponse {
 
 async fn time_to_live(node: &TestMember, id: i64) -> pb::LeaseTimeToLiveResponse {
     let request = pb::LeaseTimeToLiveRequest { id, keys: true };
-    node.lease().lease_time_to_live(request).await.expect("answered").into_inner()
+    node.lease().lease_time_to_live(request).await.expect("a response").into_inner()
 }
 
 async fn keep_alive(node: &TestMember, id: i64) -> i64 {
     let requests = tokio_stream::once(pb::LeaseKeepAliveRequest { id });
     let answers = node.lease().lease_keep_alive(requests).await.expect("opened");
-    let answer = answers.into_inner().next().await.expect("an answer").expect("no error");
+    let answer = answers.into_inner().next().await.expect("a response").expect("no error");
     assert_eq!(answer.id, id);
     answer.ttl
 }
@@ -38,7 +38,7 @@ async fn small_times_are_raised_and_large_ones_refused() {
         assert_eq!(grant(&node, 0, ttl).await.ttl, 1, "1.5 elections, rounded up");
     }
     let request = pb::LeaseGrantRequest { id: 0, ttl: 9_000_000_001 };
-    let refused = node.lease().lease_grant(request).await.expect_err("refused");
+    let refused = node.lease().lease_grant(request).await.expect_err("rejected");
     assert_eq!(
         (refused.code(), refused.message()),
         (Code::OutOfRange, "etcdserver: too large lease TTL")
@@ -46,7 +46,7 @@ async fn small_times_are_raised_and_large_ones_refused() {
     assert!(grant(&node, 0, 60).await.id > 0, "the member chooses a positive id");
     assert_eq!(grant(&node, 7, 60).await.id, 7);
     let again = node.lease().lease_grant(pb::LeaseGrantRequest { id: 7, ttl: 60 }).await;
-    let refused = again.expect_err("refused");
+    let refused = again.expect_err("rejected");
     let text = "etcdserver: lease already exists";
     assert_eq!((refused.code(), refused.message()), (Code::FailedPrecondition, text));
 }
@@ -55,7 +55,7 @@ async fn small_times_are_raised_and_large_ones_refused() {
 async fn a_missing_lease_is_told_in_three_ways() {
     let node = one().await;
     let refused = node.lease().lease_revoke(pb::LeaseRevokeRequest { id: 9 }).await;
-    assert_eq!(refused.expect_err("refused").code(), Code::NotFound);
+    assert_eq!(refused.expect_err("rejected").code(), Code::NotFound);
     assert_eq!(keep_alive(&node, 9).await, 0);
     let answer = time_to_live(&node, 9).await;
     assert_eq!((answer.id, answer.ttl, answer.granted_ttl), (9, -1, 0));
@@ -136,7 +136,7 @@ async fn renewals_one_after_the_other_ask_no_quorum() {
     let (mut answers, before) = (answers.into_inner(), heartbeats(leader).await);
     for _ in 0..RENEWALS {
         sender.send(pb::LeaseKeepAliveRequest { id: 5 }).await.expect("the stream is open");
-        let answer = answers.next().await.expect("an answer").expect("no error");
+        let answer = answers.next().await.expect("a response").expect("no error");
         assert_eq!(answer.ttl, 60);
     }
     // The periodic heartbeats continue. Confirming each renewal with a quorum would add two
@@ -193,7 +193,7 @@ async fn the_remaining_time_survives_a_restart_and_a_renewal_clears_it() {
     let left = time_to_live(&node, 5).await;
     assert!((690..=692).contains(&left.ttl), "{} of 1000 s are left after the restart", left.ttl);
     assert_eq!(keep_alive(&node, 5).await, 1000);
-    assert_eq!(checkpointed(&node, 5), 0, "cleared in the log before the renewal is answered");
+    assert_eq!(checkpointed(&node, 5), 0, "cleared in the log before the renewal returns");
     node.member.stop().await;
 
     let ground = ground.under(Arc::new(SteppedClock::default()));

@@ -21,13 +21,13 @@ async fn call(node: &crate::support::TestMember, path: &'static str) -> Result<(
 async fn unserved_rpcs_answer_unimplemented() {
     let node = one().await;
     for path in ["/etcdserverpb.KV/Bogus", "/bogus.Service/Call"] {
-        let refused = call(&node, path).await.expect_err("refused");
+        let refused = call(&node, path).await.expect_err("rejected");
         assert_eq!(refused.code(), Code::Unimplemented, "{path}");
         assert!(!refused.message().is_empty(), "{path}");
     }
-    let refused = call(&node, "/etcdserverpb.Auth/Authenticate").await.expect_err("refused");
+    let refused = call(&node, "/etcdserverpb.Auth/Authenticate").await.expect_err("rejected");
     assert_eq!(refused.message(), "etcdserver: authentication is not enabled");
-    call(&node, "/etcdserverpb.Auth/AuthStatus").await.expect("told");
+    call(&node, "/etcdserverpb.Auth/AuthStatus").await.expect("a status");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -45,10 +45,10 @@ async fn health_of_a_name_that_nobody_knows_is_told_in_etcds_words() {
     let node = one().await;
     let mut health = HealthClient::new(node.channel.clone());
     let ask = |service: &str| HealthCheckRequest { service: service.to_owned() };
-    let refused = health.check(ask("etcdserverpb.KV")).await.expect_err("refused");
+    let refused = health.check(ask("etcdserverpb.KV")).await.expect_err("rejected");
     assert_eq!((refused.code(), refused.message()), (Code::NotFound, "unknown service"));
     for (name, state) in [("", ServingStatus::Serving), ("x", ServingStatus::ServiceUnknown)] {
-        let mut updates = health.watch(ask(name)).await.expect("answered").into_inner();
+        let mut updates = health.watch(ask(name)).await.expect("a response").into_inner();
         let first = updates.message().await.expect("open").expect("a state");
         assert_eq!(first.status(), state, "{name}");
     }
@@ -68,10 +68,10 @@ async fn services_describe_themselves() {
         ask(MessageRequest::ListServices(String::new())),
         ask(MessageRequest::FileContainingSymbol("etcdserverpb.KV".to_owned())),
     ]);
-    let answers = client.server_reflection_info(questions).await.expect("answered");
+    let answers = client.server_reflection_info(questions).await.expect("a response");
     let mut answers = answers.into_inner();
     let mut next = async || {
-        let answer = answers.message().await.expect("open").expect("an answer");
+        let answer = answers.message().await.expect("open").expect("a response");
         answer.message_response.expect("not empty")
     };
     let MessageResponse::ListServicesResponse(list) = next().await else { panic!("a list") };
@@ -94,7 +94,7 @@ async fn a_compressed_request_is_answered_compressed_and_a_plain_one_is_not() {
         (node.kv().accept_compressed(Gzip), None),
     ] {
         let mut client = client;
-        let answer = client.range(range.clone()).await.expect("answered");
+        let answer = client.range(range.clone()).await.expect("a response");
         let used_encoding =
             answer.metadata().get("grpc-encoding").map(|value| value.to_str().expect("text"));
         assert_eq!(used_encoding, encoding);
@@ -234,7 +234,7 @@ async fn a_version_that_is_no_text_is_refused() {
     let mut request = Request::new(pb::RangeRequest { key: "a".into(), ..Default::default() });
     let no_text = MetadataValue::try_from(&[0xff, 0xfe][..]).expect("HTTP allows it");
     request.metadata_mut().insert("client-api-version", no_text);
-    let refused = node.kv().range(request).await.expect_err("refused");
+    let refused = node.kv().range(request).await.expect_err("rejected");
     assert_eq!(refused.message(), "etcdserver: invalid client api version");
 }
 
@@ -254,14 +254,14 @@ async fn calls_that_ask_for_a_leader_are_refused_without_one_and_streams_end() {
         node.member.stop().await;
     }
     let range = pb::RangeRequest { key: "a".into(), serializable: true, ..Default::default() };
-    let refused = eventually("a refusal", || {
+    let refused = eventually("a rejection", || {
         let (mut kv, request) = (last.kv(), with_leader(range.clone()));
         async move { kv.range(request).await.err() }
     })
     .await;
     let no_leader = (Code::Unavailable, "etcdserver: no leader");
     assert_eq!((refused.code(), refused.message()), no_leader);
-    last.kv().range(range).await.expect("without the wish it is answered");
+    last.kv().range(range).await.expect("succeeds without hasleader");
     let ended = stream.into_inner().message().await.expect_err("the stream ends");
     assert_eq!((ended.code(), ended.message()), no_leader);
 }

@@ -7,7 +7,7 @@ use tonic::Code;
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn status_tells_what_clients_parse() {
     let node = one().await;
-    let status = node.maintenance().status(pb::StatusRequest {}).await.expect("told").into_inner();
+    let status = node.maintenance().status(pb::StatusRequest {}).await.expect("a status").into_inner();
     assert_eq!((status.version.as_str(), status.storage_version.as_str()), ("3.7.3", "3.7.0"));
     assert!(status.db_size > 0, "etcdctl divides by it");
     assert!((0..=status.db_size).contains(&status.db_size_in_use), "{status:?}");
@@ -51,7 +51,7 @@ async fn alarms_are_set_listed_and_cleared() {
         (503, "{\"health\":\"false\",\"reason\":\"ALARM NOSPACE\"}\n")
     );
     assert_eq!(crate::support::http(&node.address, "GET", "/health?exclude=NOSPACE").await.0, 200);
-    let status = node.maintenance().status(pb::StatusRequest {}).await.expect("told").into_inner();
+    let status = node.maintenance().status(pb::StatusRequest {}).await.expect("a status").into_inner();
     assert_eq!(status.errors, ["memberID:7 alarm:NOSPACE"]);
     node.maintenance().alarm(ask(Deactivate)).await.expect("cleared");
     node.kv().put(put).await.expect("writes go on");

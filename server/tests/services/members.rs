@@ -120,7 +120,7 @@ async fn a_learner_joins_through_a_follower_serves_little_and_is_promoted() {
     assert_refused(refused, Code::FailedPrecondition, NOT_FOR_LEARNERS);
     range.serializable = true;
     fourth.kv().range(range).await.expect("a local read");
-    let status = fourth.maintenance().status(pb::StatusRequest {}).await.expect("told");
+    let status = fourth.maintenance().status(pb::StatusRequest {}).await.expect("a status");
     assert!(status.into_inner().is_learner);
     let target_id = id;
     let (leader, followers) = by_office(&nodes).await;
@@ -143,11 +143,11 @@ async fn a_leader_that_is_removed_hands_over_first_and_its_name_is_forgotten() {
     assert_eq!(list(others[0]).await.len(), 2);
     others[0].put("a", "1").await;
     let now = others[0].member.leadership();
-    assert_eq!(now.term, term + 1, "one election: the office was handed over");
+    assert_eq!(now.term, term + 1, "one election: leadership was transferred");
     let said = |node: &TestMember| node.member.reader().members().len();
     eventually("the name is gone", || async { (said(others[1]) == 2).then_some(()) }).await;
     let notice = tokio::time::timeout(support::PATIENCE, leader.member.consensus().removed());
-    notice.await.expect("the one removed hears of it");
+    notice.await.expect("the removed member is notified");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -157,7 +157,7 @@ async fn a_follower_removes_itself_and_hears_of_it() {
     let id = followers[0].member.ids().member_id;
     remove(followers[0], id).await.expect("removed");
     let notice = tokio::time::timeout(support::PATIENCE, followers[0].member.consensus().removed());
-    notice.await.expect("the one removed hears of it");
+    notice.await.expect("the removed member is notified");
     assert_eq!(list(followers[1]).await.len(), 2);
 }
 
@@ -216,7 +216,7 @@ async fn a_downgrade_is_validated_noted_and_cancelled() {
     assert_refused(ask(Validate, "3.6").await, Code::FailedPrecondition, under_way);
     assert_refused(ask(Enable, "3.6.0").await, Code::FailedPrecondition, under_way);
     let downgrade_state = || async {
-        let status = node.maintenance().status(pb::StatusRequest {}).await.expect("told");
+        let status = node.maintenance().status(pb::StatusRequest {}).await.expect("a status");
         status.into_inner().downgrade_info.expect("always there")
     };
     let target_version = "3.6.0".to_owned();

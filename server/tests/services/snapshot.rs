@@ -24,7 +24,7 @@ async fn saved(node: &TestMember) -> (Vec<u8>, Vec<usize>) {
     let mut sent = 0;
     for (length, remaining) in data.iter().zip(remaining) {
         sent += length;
-        assert_eq!(remaining, total - sent, "what remains is told with each piece");
+        assert_eq!(remaining, total - sent, "each chunk reports the remaining bytes");
     }
     (file, pieces)
 }

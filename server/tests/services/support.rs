@@ -81,7 +81,7 @@ impl TestMember {
 
     pub(crate) async fn get(&self, key: &str) -> Option<String> {
         let request = pb::RangeRequest { key: key.to_owned().into(), ..Default::default() };
-        let answer = self.kv().range(request).await.expect("a range is answered").into_inner();
+        let answer = self.kv().range(request).await.expect("a range succeeds").into_inner();
         let kv = answer.kvs.into_iter().next()?;
         Some(String::from_utf8_lossy(&kv.value).into_owned())
     }
@@ -350,7 +350,7 @@ pub(crate) async fn http(address: &str, method: &str, path: &str) -> (u16, Strin
     let request = format!("{method} {path} HTTP/1.1\r\nHost: x\r\nConnection: close\r\n\r\n");
     stream.write_all(request.as_bytes()).await.expect("sent");
     let mut answer = String::new();
-    stream.read_to_string(&mut answer).await.expect("answered");
+    stream.read_to_string(&mut answer).await.expect("a response");
     let (head, body) = answer.split_once("\r\n\r\n").expect("a head and a body");
     let code = head.split_whitespace().nth(1).and_then(|code| code.parse().ok()).expect("a code");
     (code, body.to_owned())

@@ -38,7 +38,7 @@ impl TestStream {
     }
 
     async fn answer(&mut self) -> Result<Option<pb::WatchResponse>, Status> {
-        tokio::time::timeout(PATIENCE, self.answers.message()).await.expect("an answer in time")
+        tokio::time::timeout(PATIENCE, self.answers.message()).await.expect("a response in time")
     }
 
     async fn next(&mut self) -> pb::WatchResponse {

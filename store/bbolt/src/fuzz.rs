@@ -47,7 +47,7 @@ pub fn fuzz_read(data: &[u8]) {
             let Ok(file) = laid_out(rest) else { return };
             Database::open(&file[..])
                 .and_then(|file| file.check())
-                .expect("what is written is sound");
+                .expect("a written file is valid");
             read(&file);
         }
     }

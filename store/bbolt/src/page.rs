@@ -223,7 +223,7 @@ mod tests {
         altered[40] ^= 1;
         assert!(Meta::decode(&altered).is_err_and(|why| why.contains("checksum")));
         Meta::seal(&mut altered);
-        assert_eq!(Meta::decode(&altered), Ok(meta), "the sequence is not looked at");
+        assert_eq!(Meta::decode(&altered), Ok(meta), "the sequence is ignored");
     }
 
     #[test]

@@ -116,7 +116,7 @@ fn a_nested_bucket_and_one_inside_a_row_are_read() {
     inline.extend([0, 0, 0, 0, 0, 0, 0, 0, 2, 0, 1, 0, 0, 0, 0, 0]);
     inline.extend([0, 0, 0, 0, 16, 0, 0, 0, 1, 0, 0, 0, 2, 0, 0, 0]);
     inline.extend(b"kvv");
-    let mut writer = BboltWriter::new(Cursor::new(Vec::new())).expect("memory takes it");
+    let mut writer = BboltWriter::new(Cursor::new(Vec::new())).expect("writes to memory");
     writer.whole_bucket(b"small", [(b"x", &inline)]).expect("sorted");
     let mut file = writer.finish().expect("written").0.into_inner();
     // Set the bucket flag on entry `x`.

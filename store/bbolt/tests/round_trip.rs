@@ -12,11 +12,11 @@ use proto::etcdserverpb::AlarmMember;
 type BucketRows = BTreeMap<Vec<u8>, Vec<u8>>;
 
 fn written(buckets: &BTreeMap<Vec<u8>, BucketRows>) -> Vec<u8> {
-    let mut writer = BboltWriter::new(Cursor::new(Vec::new())).expect("memory takes it");
+    let mut writer = BboltWriter::new(Cursor::new(Vec::new())).expect("writes to memory");
     for (name, rows) in buckets {
         writer.whole_bucket(name, rows).expect("sorted");
     }
-    let (file, length) = writer.finish().expect("memory takes it");
+    let (file, length) = writer.finish().expect("writes to memory");
     assert_eq!(file.get_ref().len() as u64, length, "the length is the file's");
     file.into_inner()
 }
@@ -83,7 +83,7 @@ fn rows_longer_than_a_page_are_read_back() {
 
 #[test]
 fn rows_out_of_order_are_not_written() {
-    let mut writer = BboltWriter::new(Cursor::new(Vec::new())).expect("memory takes it");
+    let mut writer = BboltWriter::new(Cursor::new(Vec::new())).expect("writes to memory");
     let mut bucket = writer.bucket(b"key").expect("new");
     bucket.row(b"b", b"").expect("first");
     for key in [&b"b"[..], b"a", b""] {
@@ -96,7 +96,7 @@ fn rows_out_of_order_are_not_written() {
 #[test]
 fn an_unfinished_file_is_no_database() {
     let mut file = Cursor::new(Vec::new());
-    let mut writer = BboltWriter::new(&mut file).expect("memory takes it");
+    let mut writer = BboltWriter::new(&mut file).expect("writes to memory");
     writer.whole_bucket(b"key", [(b"a", b"b")]).expect("sorted");
     drop(writer);
     let refused = Database::open(file.get_ref().as_slice()).expect_err("no meta page");

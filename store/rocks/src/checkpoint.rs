@@ -59,14 +59,14 @@ impl RocksCheckpoint {
         for path in files::list_files(&self.directory)? {
             let name = path.file_name().and_then(|name| name.to_str()).unwrap_or_default();
             let seen =
-                checksums.lock().expect("no code panics while it holds it").get(name).cloned();
+                checksums.lock().expect("the lock is not poisoned").get(name).cloned();
             let file = seen.map_or_else(|| files::describe(&path), Ok)?;
             if name.ends_with(".sst") {
                 known.insert(name.to_owned(), file.clone());
             }
             described.push(file);
         }
-        *checksums.lock().expect("no code panics while it holds it") = known;
+        *checksums.lock().expect("the lock is not poisoned") = known;
         Ok(described)
     }
 

@@ -69,7 +69,7 @@ impl RocksEngines {
 impl Engines for RocksEngines {
     fn open_current(&self) -> Result<Arc<dyn Engine>, StorageError> {
         let shared = &self.shared;
-        let mut current = shared.current.lock().expect("no code panics while it holds the pointer");
+        let mut current = shared.current.lock().expect("the lock is not poisoned");
         if current.strong_count() > 0 {
             return Err(StorageError::Engine("the current generation is already open".into()));
         }
@@ -87,7 +87,7 @@ impl Engines for RocksEngines {
 
     fn receive(&self) -> Result<Box<dyn CheckpointSink>, StorageError> {
         let mut receiving =
-            self.shared.receiving.lock().expect("no code panics while it holds the guard");
+            self.shared.receiving.lock().expect("the lock is not poisoned");
         if receiving.strong_count() > 0 {
             return Err(StorageError::Received("another one is being received".into()));
         }
@@ -155,7 +155,7 @@ impl EnginesState {
     /// Order: the directory is durably renamed to its number, then opened, and only then is the
     /// pointer written.
     fn install(&self, received: &Path) -> Result<Arc<Rocks>, StorageError> {
-        let mut current = self.current.lock().expect("no code panics while it holds the pointer");
+        let mut current = self.current.lock().expect("the lock is not poisoned");
         let newest = self.generations()?.into_iter().chain(self.read_pointer()?).max();
         let generation = newest.unwrap_or(0) + 1;
         files::rename(received, &self.directory(generation))?;

@@ -91,7 +91,7 @@ fn copy_at_one_moment(from: &Path, to: &Path) {
         }
         fs::remove_dir_all(to).expect("removes");
     }
-    panic!("{} never rests", from.display());
+    panic!("{} keeps changing", from.display());
 }
 
 /// Returns the names and lengths of all files below a directory.
@@ -343,7 +343,7 @@ fn a_defragmentation_works_once_a_full_disk_has_room_again() {
     engine.flush().expect("flushes");
 
     let links = fill_disk(&path);
-    assert!(engine.reclaim().is_err(), "there is no room");
+    assert!(engine.reclaim().is_err(), "the disk is full");
     for link in links {
         // RocksDB has already removed the links that it tried to write.
         drop(fs::remove_file(link));

@@ -72,7 +72,7 @@ impl EntryApplier {
             Request::AuthRoleDelete(request) => self.role_delete(request),
             Request::AuthRoleGrantPermission(request) => self.role_grant_permission(request),
             Request::AuthRoleRevokePermission(request) => self.role_revoke_permission(request),
-            _ => unreachable!("callers hand over commands of authentication only"),
+            _ => unreachable!("callers pass only auth commands to this function"),
         };
         Ok(Response::Auth(effect?))
     }

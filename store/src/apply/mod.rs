@@ -151,7 +151,7 @@ impl EntryApplier {
             Err(CommandFailure::Outcome(error)) => {
                 assert!(
                     self.changes.is_empty(),
-                    "a command of entry {} changed {} keys and was refused: {error:?}",
+                    "a command of entry {} changed {} keys and was rejected: {error:?}",
                     self.log_id,
                     self.changes.len()
                 );

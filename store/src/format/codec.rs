@@ -25,7 +25,7 @@ fn configuration() -> impl bincode::config::Config {
 pub(crate) fn encode<T: Serialize>(record: &T) -> Bytes {
     let mut out = vec![0; ENVELOPE_BYTES];
     bincode::serde::encode_into_std_write(record, &mut out, configuration())
-        .expect("records are plain numbers and byte strings, and memory does not refuse them");
+        .expect("records are plain numbers and byte strings, and writing to a Vec cannot fail");
     out[0] = FORMAT;
     let crc = crc32c::crc32c(&out[ENVELOPE_BYTES..]);
     out[1..ENVELOPE_BYTES].copy_from_slice(&crc.to_le_bytes());

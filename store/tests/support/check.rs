@@ -179,7 +179,7 @@ impl ModelRun {
     fn hash_kv(&self, revision: i64) {
         let answer = self.session.reader().hash_kv(Revision(revision));
         if revision < 0 {
-            assert_eq!(answer.expect("nothing is always kept").hash, crc32c::crc32c(b"key"));
+            assert_eq!(answer.expect("a negative revision is valid").hash, crc32c::crc32c(b"key"));
             return;
         }
         let remembered = &self.model.compactions[self.forgotten..];
@@ -187,7 +187,7 @@ impl ModelRun {
         if let Some(at) = newest.filter(|_| revision != 0) {
             // The hash of an older compaction may have been evicted.
             if remembered.len() - at <= COMPACTIONS_REMEMBERED {
-                let hash = answer.expect("what was compacted is remembered");
+                let hash = answer.expect("the compaction hash is cached");
                 assert_eq!(hash.compact_revision.0, remembered[at].before);
                 if let Some(hashed) = &remembered[at].hashed {
                     assert_eq!(hash.hash, crc32c::crc32c(hashed));
@@ -217,7 +217,7 @@ impl ModelRun {
         self.session.store = open(self.session.engine.clone());
         let survived = self.session.store.applied().log_id.unwrap_or_default();
         let durable = self.session.store.durable_applied().expect("the engine works");
-        assert_eq!(durable.unwrap_or_default(), survived, "what is durable is what survives");
+        assert_eq!(durable.unwrap_or_default(), survived, "the durable position survives");
         self.forgotten = self.model.compactions.len();
         let replayed = self.entries.partition_point(|entry| entry.at <= survived);
         for entry in &self.entries[replayed..] {

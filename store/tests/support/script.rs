@@ -268,7 +268,7 @@ impl Runner {
     /// Discards unflushed writes, replays the lost entries, and asserts that the state is
     /// unchanged.
     fn crash(&mut self) -> Out {
-        let memory = self.memory.as_ref().ok_or("only memory crashes")?;
+        let memory = self.memory.as_ref().ok_or("only the memory engine can crash")?;
         let before = self.session.store.applied();
         memory.crash();
         self.session.store = open(self.session.engine.clone());

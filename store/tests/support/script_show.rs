@@ -15,7 +15,7 @@ pub fn contents(store: &Store) -> String {
     let reader = store.reader();
     let all = RangeRequest { key: "\0".into(), range_end: "\0".into(), ..Default::default() };
     let mut out = leases(&reader) + &super::script_auth::users(&reader);
-    show_range(&mut out, reader.range(&all).expect("the present is kept")).expect("to a string");
+    show_range(&mut out, reader.range(&all).expect("the latest revision exists")).expect("to a string");
     out
 }
 
@@ -81,7 +81,7 @@ pub fn show_range(out: &mut String, range: RangeResponse) -> std::fmt::Result {
 }
 
 pub fn show_kv(out: &mut String, prefix: &str, kv: &EncodedKeyValue) -> std::fmt::Result {
-    let kv = kv.view().expect("answers hold encoded key-values");
+    let kv = kv.view().expect("responses hold encoded key-values");
     let (key, value) = (kv.key.escape_ascii(), kv.value.escape_ascii());
     write!(out, "{prefix}{key}={value}")?;
     write!(out, " [{} {} v{}]", kv.create_revision, kv.mod_revision, kv.version)?;
@@ -115,5 +115,5 @@ pub fn leases(reader: &Reader) -> String {
 }
 
 pub fn revision(header: &Option<ResponseHeader>) -> i64 {
-    header.as_ref().expect("answers have a header").revision
+    header.as_ref().expect("responses have a header").revision
 }

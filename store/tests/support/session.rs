@@ -53,8 +53,8 @@ impl Session {
         let applied =
             self.store.apply(at, &batch, AnswerMode::Materialise).expect("the engine works");
         let skipped = self.twin.apply(at, &batch, AnswerMode::Skip).expect("memory works");
-        assert_eq!(applied.digest, skipped.digest, "answers must not reach the digest");
-        assert_eq!(applied.events, skipped.events, "answers must not reach the events");
+        assert_eq!(applied.digest, skipped.digest, "responses must not affect the digest");
+        assert_eq!(applied.events, skipped.events, "responses must not affect the events");
         assert_eq!(applied.revision, skipped.revision);
         for (full, bare) in applied.outcomes.iter().zip(&skipped.outcomes) {
             assert_eq!(without_answers(full), without_answers(bare));

@@ -109,7 +109,7 @@ mod tests {
         let entries = [normal(5), conf_change(6, ADD_VOTER, 10), normal(7)];
         assert_eq!(count(&entries, 0, &[9]), 2);
         let entries = [normal(5), conf_change(6, ADD_LEARNER, 10), normal(7)];
-        assert_eq!(count(&entries, 0, &[9]), 3, "a learner is not asked");
+        assert_eq!(count(&entries, 0, &[9]), 3, "a learner does not vote");
         let entries = [conf_change(5, REMOVE, 10), normal(6)];
         assert_eq!(count(&entries, 5, &[9, 10]), 2);
     }

@@ -112,7 +112,7 @@ fn a_cut_end_loses_whole_entries_alone() {
     let (_, whole) = read(&files, 0).expect("sound");
     for length in 0..files[1].len() {
         let cut = [files[0].clone(), files[1][..length].to_vec()];
-        let (survey, tail) = read(&cut, 0).expect("a torn end is no damage");
+        let (survey, tail) = read(&cut, 0).expect("a torn end is tolerated");
         assert!(tail.entries.len() < whole.entries.len(), "cut at {length}");
         assert_eq!(tail.entries[..4], whole.entries[..4], "cut at {length}");
         let is_boundary = survey.torn.is_none();

@@ -82,7 +82,7 @@ fn a_compacted_watcher_does_not_disturb_others_of_its_stream() {
     let answers = client.read_all();
     let of = |id| answers.iter().filter(move |answer| answer.watch_id == id).cloned();
     assert_eq!(revisions(&of(0).collect::<Vec<_>>()), [9, 10]);
-    assert_eq!(of(1).next_back().expect("answers").compact_revision, 6);
+    assert_eq!(of(1).next_back().expect("a response").compact_revision, 6);
     assert_eq!(revisions(&of(2).collect::<Vec<_>>()), [7, 8, 9, 10]);
 }
 
@@ -173,7 +173,7 @@ fn a_slow_reader_holds_a_bounded_queue_and_loses_nothing() {
         assert!(world.hub.counters().pending_bytes <= limits.queue_bytes_max as u64);
     }
     assert_eq!(world.hub.counters().slow_watchers, 1);
-    assert_eq!(world.hub.counters().overflows_total, 1, "a reader behind costs nothing more");
+    assert_eq!(world.hub.counters().overflows_total, 1, "a slow client overflows only once");
     assert_eq!(drain_slowly(&mut client), (2..=5001).collect::<Vec<_>>());
     assert_eq!(world.hub.counters().slow_watchers, 0);
 }
@@ -244,7 +244,7 @@ fn a_thousand_stalled_streams_do_not_grow_the_queues() {
     reader.read();
     for _ in 0..200 {
         let revision = world.put("a", "a value of some bytes");
-        assert_eq!(revisions(&reader.read_all()), [revision], "a reader that reads is not slowed");
+        assert_eq!(revisions(&reader.read_all()), [revision], "an active client is not delayed");
         let pending = world.hub.counters().pending_bytes as usize;
         assert!(pending <= limits.hub_queue_bytes_max + limits.queue_bytes_max, "{pending}");
     }

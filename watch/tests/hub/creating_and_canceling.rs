@@ -75,7 +75,7 @@ fn a_negative_start_is_refused_as_compacted() {
     let world = TestHub::default();
     let mut client = world.client();
     client.create(revised(-1, key("a")));
-    let answer = client.read().expect("an answer");
+    let answer = client.read().expect("a response");
     assert!(answer.created && answer.canceled);
     assert_eq!((answer.watch_id, answer.compact_revision, header(&answer)), (-1, 0, 1));
     let reason = "etcdserver: mvcc: required revision has been compacted";
@@ -188,7 +188,7 @@ fn a_start_in_the_future_is_silent_across_an_installed_snapshot() {
     }
     world.hub.installed(store::Revision(4));
     let answers = client.read_all();
-    assert!(answers.iter().all(|answer| answer.watch_id == 1), "only the watcher from now hears");
+    assert!(answers.iter().all(|answer| answer.watch_id == 1), "only watcher 1 receives events");
     assert_eq!(support::all_names(&answers).len(), 3);
     world.put("a", "5");
     world.put("a", "6");
@@ -282,8 +282,8 @@ fn a_refusal_carries_the_callers_reason() {
     let world = TestHub::default();
     let mut client = world.client();
     let reason = "rpc error: code = PermissionDenied desc = etcdserver: permission denied";
-    now(client.control.refuse(reason)).expect("room");
-    let answer = client.read().expect("an answer");
+    now(client.control.refuse(reason)).expect("a free permit");
+    let answer = client.read().expect("a response");
     assert!(answer.created && answer.canceled && answer.watch_id == -1);
     assert_eq!(answer.cancel_reason, reason);
 }
@@ -298,7 +298,7 @@ fn recheck_cancels_those_that_are_refused_now() {
         true => Ok(()),
         false => Err("no more".to_owned()),
     });
-    now(client.control.create_checked(key("a"), recheck)).expect("room");
+    now(client.control.create_checked(key("a"), recheck)).expect("a free permit");
     client.create(key("a"));
     client.read_all();
     world.hub.recheck();
@@ -312,7 +312,7 @@ fn recheck_cancels_those_that_are_refused_now() {
     assert_eq!(answers[0].watch_id, 1);
     assert!(answers[1].canceled && answers[1].watch_id == 0);
     assert_eq!(answers[1].cancel_reason, "no more");
-    assert_eq!(answers.len(), 2, "a progress would claim that the canceled one heard revision 2");
+    assert_eq!(answers.len(), 2, "progress would claim that the canceled watcher got revision 2");
 }
 
 #[test]
@@ -347,7 +347,7 @@ fn a_dropped_output_gives_everything_back() {
     let counters = world.hub.counters();
     assert_eq!((counters.streams, counters.watchers, counters.slow_watchers), (0, 0, 0));
     assert_eq!((counters.pending_events, counters.pending_bytes), (0, 0));
-    now(control.create(key("a"))).expect("a closed stream answers nothing at once");
+    now(control.create(key("a"))).expect("a closed stream returns immediately");
     assert_eq!(world.hub.counters().watchers, 0);
     world.put("a", "3");
 }
@@ -356,7 +356,7 @@ fn a_dropped_output_gives_everything_back() {
 fn a_dropped_control_leaves_the_watchers() {
     let world = TestHub::default();
     let support::StreamClient { control, mut output, .. } = world.client();
-    now(control.create(key("a"))).expect("room");
+    now(control.create(key("a"))).expect("a free permit");
     drop(control);
     world.put("a", "1");
     assert!(now(output.next()).flatten().expect("created").created);

@@ -175,7 +175,7 @@ impl ModelStream {
             assert!(answer.compact_revision <= ledger.compacted());
         } else if answer.canceled {
             self.watchers.remove(&id).expect("a known watcher");
-            let place = self.canceling.iter().position(|own| *own == id).expect("it was asked");
+            let place = self.canceling.iter().position(|own| *own == id).expect("cancel was requested");
             self.canceling.remove(place);
         } else if answer.events.is_empty() {
             self.hear_progress(ledger, answer);
@@ -204,7 +204,7 @@ impl ModelStream {
 impl ExpectedEvents {
     fn hear(&mut self, ledger: &Ledger, answer: &WatchResponse) {
         self.pieces.extend(answer.events.iter().cloned());
-        assert!(self.ask.fragment || !answer.fragment, "fragments nobody asked for");
+        assert!(self.ask.fragment || !answer.fragment, "fragments were not requested");
         if answer.fragment {
             return;
         }
@@ -212,7 +212,7 @@ impl ExpectedEvents {
         let newest = heard.last().and_then(|event| event.kv.as_ref()).expect("a kv").mod_revision;
         assert!((newest..=ledger.current()).contains(&header(answer)));
         let wanted = self.wanted(ledger, newest);
-        assert_eq!(heard.len(), wanted.len(), "heard {heard:?} instead of {wanted:?}");
+        assert_eq!(heard.len(), wanted.len(), "got {heard:?} instead of {wanted:?}");
         for (heard, (revision, wanted)) in heard.iter().zip(wanted) {
             self.compare(ledger, heard, revision, &wanted);
         }
@@ -312,7 +312,7 @@ impl HubRun {
                 self.world.ledger.during_read(Box::new(move || {
                     commit(&ledger, &revisions);
                     tell(&ledger, &hub);
-                    support::now(control.progress()).expect("there is room");
+                    support::now(control.progress()).expect("a permit is free");
                     if let Some(back) = back {
                         ledger.compact(hub.published().0 - back);
                     }
@@ -348,12 +348,12 @@ impl HubRun {
             assert!(stream.asked.is_empty() && stream.canceling.is_empty());
             for expected in stream.watchers.values() {
                 let missed = expected.wanted(&self.world.ledger, published);
-                assert!(missed.is_empty(), "never heard {missed:?}");
+                assert!(missed.is_empty(), "never received {missed:?}");
             }
             stream.client.progress();
             let due = !stream.watchers.is_empty()
                 && stream.watchers.values().all(|expected| expected.start <= published);
-            assert!(!due || stream.client.read().is_some(), "all are live and nobody says so");
+            assert!(!due || stream.client.read().is_some(), "all are live but no progress came");
         }
         let counters = self.world.hub.counters();
         assert_eq!((counters.slow_watchers, counters.pending_events), (0, 0));

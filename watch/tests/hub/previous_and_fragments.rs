@@ -111,7 +111,7 @@ fn large_answers_are_split_for_those_who_asked() {
     late.create(fragmented(all_from(2)));
     for client in [&mut live, &mut late] {
         let answers = client.read_all();
-        let (last, others) = answers[1..].split_last().expect("several answers");
+        let (last, others) = answers[1..].split_last().expect("several responses");
         assert!(others.len() >= 2);
         assert!(others.iter().all(|answer| answer.fragment));
         assert!(!last.fragment);
@@ -160,7 +160,7 @@ fn what_waits_for_a_late_client_comes_in_one_answer_to_each_watcher() {
         world.put("a", &"v".repeat(1000));
     }
     let answers = client.read_all();
-    assert!(answers.len() > 2, "{} answers", answers.len());
+    assert!(answers.len() > 2, "{} responses", answers.len());
     assert_eq!(all_names(&answers).len(), 8);
 }
 

@@ -89,7 +89,7 @@ fn a_canceled_start_ahead_is_not_waited_for() {
     client.cancel(1);
     client.read_all();
     client.progress();
-    assert_eq!(client.read().expect("an answer").watch_id, -1);
+    assert_eq!(client.read().expect("a response").watch_id, -1);
 }
 
 #[test]

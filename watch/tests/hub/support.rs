@@ -48,7 +48,7 @@ pub type DuringRead = Box<dyn FnOnce() + Send>;
 impl Ledger {
     /// Applies the operations as one revision. Deletes of missing keys change nothing.
     pub fn commit(&self, ops: &[Op]) -> Option<RevisionEvents> {
-        let mut book = self.book.lock().expect("no test panics with the book");
+        let mut book = self.book.lock().expect("the lock is not poisoned");
         let revision = book.revisions.len() as i64 + 2;
         let events: Vec<Event> = ops.iter().filter_map(|op| book.apply(op, revision)).collect();
         if events.is_empty() {
@@ -60,38 +60,38 @@ impl Ledger {
     }
 
     pub fn compact(&self, revision: i64) {
-        let mut book = self.book.lock().expect("no test panics with the book");
+        let mut book = self.book.lock().expect("the lock is not poisoned");
         book.compacted = book.compacted.max(revision);
     }
 
     pub fn current(&self) -> i64 {
-        self.book.lock().expect("no test panics with the book").revisions.len() as i64 + 1
+        self.book.lock().expect("the lock is not poisoned").revisions.len() as i64 + 1
     }
 
     pub fn compacted(&self) -> i64 {
-        self.book.lock().expect("no test panics with the book").compacted
+        self.book.lock().expect("the lock is not poisoned").compacted
     }
 
     /// Registers a hook to run during the next read of events.
     pub fn during_read(&self, meanwhile: DuringRead) {
-        self.during_read.lock().expect("no test panics with the list").push(meanwhile);
+        self.during_read.lock().expect("the lock is not poisoned").push(meanwhile);
     }
 
     /// Returns the number of event reads so far.
     pub fn reads(&self) -> usize {
-        self.book.lock().expect("no test panics with the book").reads
+        self.book.lock().expect("the lock is not poisoned").reads
     }
 
     /// Returns all events of `from..=to`, ignoring compaction.
     pub fn all(&self, from: i64, to: i64) -> Vec<RevisionEvents> {
-        let book = self.book.lock().expect("no test panics with the book");
+        let book = self.book.lock().expect("the lock is not poisoned");
         let wanted = |events: &&RevisionEvents| (from..=to).contains(&events.revision.0);
         book.revisions.iter().filter(wanted).cloned().collect()
     }
 
     /// Returns the value of a key at a revision, ignoring compaction.
     pub fn value(&self, key: &[u8], revision: i64) -> Option<KeyValue> {
-        let book = self.book.lock().expect("no test panics with the book");
+        let book = self.book.lock().expect("the lock is not poisoned");
         let history = book.values.get(key)?;
         let (_, value) = history.iter().rev().find(|(at, _)| *at <= revision)?;
         value.clone()
@@ -150,13 +150,13 @@ impl History for Ledger {
         to: Revision,
         limits: EventLimits,
     ) -> Result<Vec<RevisionEvents>, ReadError> {
-        self.book.lock().expect("no test panics with the book").reads += 1;
+        self.book.lock().expect("the lock is not poisoned").reads += 1;
         let compact_revision = self.compacted_revision();
         if from < compact_revision {
             return Err(ReadError::Compacted { compact_revision });
         }
         let meanwhile =
-            std::mem::take(&mut *self.during_read.lock().expect("no test panics with the list"));
+            std::mem::take(&mut *self.during_read.lock().expect("the lock is not poisoned"));
         meanwhile.into_iter().for_each(|happens| happens());
         if self.broken_at.load(Ordering::SeqCst) == from.0 {
             return Err(StorageError::Injected("a read of history").into());
@@ -233,15 +233,15 @@ impl StreamClient {
     }
 
     pub fn create(&self, request: WatchCreateRequest) {
-        now(self.control.create(request)).expect("there is room for the answer");
+        now(self.control.create(request)).expect("a response permit is free");
     }
 
     pub fn cancel(&self, id: i64) {
-        now(self.control.cancel(id)).expect("there is room for the answer");
+        now(self.control.cancel(id)).expect("a response permit is free");
     }
 
     pub fn progress(&self) {
-        now(self.control.progress()).expect("there is room for the answer");
+        now(self.control.progress()).expect("a response permit is free");
     }
 
     /// Returns the next response, and runs the hub's scans for as long as that takes.
@@ -259,7 +259,7 @@ impl StreamClient {
         let spliced = now(self.output.next())??;
         let bytes = spliced.encode_to_vec();
         assert_eq!(bytes.len(), spliced.encoded_len());
-        Some(WatchResponse::decode(&bytes[..]).expect("an answer is a plain WatchResponse"))
+        Some(WatchResponse::decode(&bytes[..]).expect("a response is a plain WatchResponse"))
     }
 
     pub fn read_all(&mut self) -> Vec<WatchResponse> {
@@ -305,7 +305,7 @@ pub fn all_from(start_revision: i64) -> WatchCreateRequest {
 
 /// Returns the revision in the response header.
 pub fn header(answer: &WatchResponse) -> i64 {
-    answer.header.as_ref().expect("every answer has a header").revision
+    answer.header.as_ref().expect("every response has a header").revision
 }
 
 /// Returns the mod revision and key of each event in a response.

@@ -94,7 +94,7 @@ fn nobody_misses_anything_and_nobody_waits_for_ever() {
     let (stop_scanner, stopped) = oneshot::channel();
     let scanner = scanner(&hub, stopped);
     let (stalled, stalled_output) = hub.open_stream();
-    support::now(stalled.create(all_from(2))).expect("there is room");
+    support::now(stalled.create(all_from(2))).expect("a permit is free");
     while ledger.current() < REVISIONS {
         let events = ledger.commit(&[Op::Put("a", vec![1; 20])]).expect("a change");
         hub.publish(&[events]);

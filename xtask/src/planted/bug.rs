@@ -59,7 +59,7 @@ impl PlantedBug {
         let head = parts.next().unwrap_or_default();
         let (of_etcd, what): (Vec<&str>, Vec<&str>) =
             head.lines().partition(|line| line.starts_with("etcd: "));
-        ensure!(what.iter().any(|line| line.ends_with('.')), "no sentence says what the bug is");
+        ensure!(what.iter().any(|line| line.ends_with('.')), "the bug has no description");
         let places = parts.map(place).collect::<Result<Vec<_>>>()?;
         ensure!(!places.is_empty(), "it names no file");
         let is_switched = places.iter().all(|place| place.planted.contains(MARKER));

@@ -121,6 +121,6 @@ pub(crate) const BANS: &[Ban] = &[
         paths: &["std::process::exit", "std::process::abort"],
         seams: &[],
         tests_are_free: true,
-        why: "only the binary ends the process; return an error",
+        why: "only the binary may exit; return an error",
     },
 ];

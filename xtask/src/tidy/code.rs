@@ -201,7 +201,7 @@ impl FileVisitor<'_> {
             }
         }
         if !self.in_tests && kinds::uses_kinds(self.path, full) {
-            self.add(Rule::KindName, line, "the kinds are given to the registry, not asked for");
+            self.add(Rule::KindName, line, "pass kinds to the registry; do not import them here");
         }
         if below("bincode") && !is_codec(self.path) {
             self.add(Rule::Codec, line, "bincode is named in the crate's `codec` module alone");
@@ -209,7 +209,7 @@ impl FileVisitor<'_> {
         let sleeps = ["std::thread::sleep", "tokio::time::sleep", "tokio::time::sleep_until"];
         let in_tests = self.in_tests || TEST_CRATES.contains(&self.crate_name);
         if in_tests && sleeps.contains(&full) && !WAITING.contains(&self.path) {
-            self.add(Rule::Sleep, line, "a test waits for its condition, with a deadline");
+            self.add(Rule::Sleep, line, "do not sleep: wait for a condition with a deadline");
         }
     }
 
@@ -217,14 +217,14 @@ impl FileVisitor<'_> {
     fn text(&mut self, text: &str, line: usize) {
         if !self.in_tests && kinds::is_foreign(self.path, text) {
             let message =
-                format!("{text:?} is named in `resources/` alone: ask the kind's contract");
+                format!("{text:?} may appear only in `resources/`: use the kind's contract");
             self.add(Rule::KindName, line, message);
         }
     }
 
     fn unwrap(&mut self, line: usize) {
         if !self.in_tests {
-            self.add(Rule::Unwrap, line, "`unwrap()`: say `expect(\"why it cannot fail\")`");
+            self.add(Rule::Unwrap, line, "`unwrap()`: use `expect(\"why it cannot fail\")`");
         }
     }
 
@@ -233,7 +233,7 @@ impl FileVisitor<'_> {
         let lines = block.brace_token.span.close().end().line + 1 - first;
         if lines > FUNCTION_LINES_MAX {
             let message =
-                format!("`{}` has {lines} lines, {FUNCTION_LINES_MAX} fit", signature.ident);
+                format!("`{}` has {lines} lines, limit {FUNCTION_LINES_MAX}", signature.ident);
             self.add(Rule::FunctionLength, first, message);
         }
     }

@@ -127,7 +127,7 @@ fn lints(manifest: &str, place: &str, findings: &mut Findings) -> Result<()> {
     let text = std::fs::read_to_string(manifest).with_context(|| place.to_owned())?;
     let mut lines = text.lines().map(str::trim).skip_while(|line| *line != "[lints]").skip(1);
     if lines.next() != Some("workspace = true") {
-        findings.add(Rule::Lints, place, 0, "does not take the workspace's lints");
+        findings.add(Rule::Lints, place, 0, "does not inherit the workspace lints");
     }
     Ok(())
 }

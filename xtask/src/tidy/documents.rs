@@ -105,7 +105,7 @@ fn links(root: &Path, path: &str, text: &str, findings: &mut Findings) {
             let file = target.split('#').next().unwrap_or_default();
             let elsewhere = target.contains("://") || target.starts_with("mailto:");
             if !elsewhere && !file.is_empty() && !root.join(folder).join(file).exists() {
-                let message = format!("links to `{target}`, which is not there");
+                let message = format!("links to `{target}`, which does not exist");
                 findings.add(Rule::Document, path, number + 1, message);
             }
         }
@@ -124,7 +124,7 @@ fn summary(pages: &[(String, String)], findings: &mut Findings) {
         .collect();
     for (path, _) in pages.iter().filter(|(path, _)| path.starts_with("docs/")) {
         if path != SUMMARY && !named.contains(&PathBuf::from(path)) {
-            findings.add(Rule::Document, path, 0, format!("{SUMMARY} does not name it"));
+            findings.add(Rule::Document, path, 0, format!("{SUMMARY} does not list this page"));
         }
     }
 }

@@ -28,7 +28,7 @@ fn wrong(word: &str, sources: &[(String, String)]) -> Option<String> {
         let runs =
             |text: &str| ['"', ' '].iter().any(|it| text.contains(&format!(", \"{suite}{it}")));
         let is_run = sources.iter().any(|(path, text)| path == STAGES && runs(text));
-        return (!is_run).then(|| format!("`{word}` is no suite that {STAGES} runs"));
+        return (!is_run).then(|| format!("`{word}` is not a suite that {STAGES} runs"));
     }
     let (file, test) = word.split_once("::")?;
     let is_name = |text: &str| {
@@ -40,5 +40,5 @@ fn wrong(word: &str, sources: &[(String, String)]) -> Option<String> {
     let (ends, function) = (format!("/{file}.rs"), format!("fn {test}("));
     let is_there =
         sources.iter().any(|(path, text)| path.ends_with(&ends) && text.contains(&function));
-    (!is_there).then(|| format!("`{word}` is no test that there is"))
+    (!is_there).then(|| format!("`{word}` is not an existing test"))
 }

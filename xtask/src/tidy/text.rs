@@ -53,10 +53,10 @@ fn length(path: &str, text: &str, findings: &mut Findings) {
     let lines = text.lines().count();
     if lines > FILE_LINES_MAX {
         let message =
-            format!("{lines} lines; {FILE_LINES_MAX} is the end: split it by what it does");
+            format!("{lines} lines; {FILE_LINES_MAX} is the limit: split the file by topic");
         findings.add(Rule::FileLength, path, 0, message);
     } else if lines > FILE_LINES_WARNED {
-        findings.warnings.push(format!("{path}: {lines} lines ({FILE_LINES_MAX} is the end)"));
+        findings.warnings.push(format!("{path}: {lines} lines ({FILE_LINES_MAX} is the limit)"));
     }
 }
 
@@ -67,7 +67,7 @@ fn name(path: &str, findings: &mut Findings) {
     for part in path.trim_end_matches(".rs").trim_end_matches(".go").split('/') {
         if EMPTY_NAMES.contains(&part) {
             let message =
-                format!("`{part}` says nothing of what is in it: name it after its thing");
+                format!("`{part}` is too vague: name the module after what it contains");
             findings.add(Rule::Name, path, 0, message);
         }
     }
@@ -86,7 +86,7 @@ fn width(path: &str, text: &str, findings: &mut Findings) {
     for (number, line) in text.lines().enumerate() {
         let chars = line.chars().count();
         if chars > LINE_CHARS_MAX && !has_whole_text(line) {
-            let message = format!("{chars} columns, {LINE_CHARS_MAX} fit");
+            let message = format!("{chars} columns, limit {LINE_CHARS_MAX}");
             findings.add(Rule::LineWidth, path, number + 1, message);
         }
     }

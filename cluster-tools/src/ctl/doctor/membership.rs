@@ -13,8 +13,8 @@ use super::finding::Finding;
 use super::storage::is_damaged;
 use crate::catalogue::{self, Id};
 
-const RENEW: &str = "renew the expired certificates; members read their files without a restart";
-const SEE_QUORUM: &str = "see the check `quorum`, then the log of each member that runs";
+const RENEW: &str = "renew the expired certificates; members reload them without a restart";
+const SEE_QUORUM: &str = "see the check `quorum`, then the log of each running member";
 const UNUSABLE: &str =
     "the other members run but cannot be used: see the checks `members` and `links`";
 
@@ -33,7 +33,7 @@ pub(super) fn members(seen: &Examination) -> Finding {
     let parts = unlisted.chain(seen.samples.iter().map(member));
     let responding = seen.responding().map(|_| Finding::well("members", String::new()));
     let parts = responding.chain(parts).collect();
-    Finding::worst("members", parts, format!("all {} answer", seen.samples.len()))
+    Finding::worst("members", parts, format!("all {} respond", seen.samples.len()))
 }
 
 fn member(sample: &Sample) -> Finding {
@@ -54,7 +54,7 @@ fn member(sample: &Sample) -> Finding {
             Finding::skipped("members", format!("{name} is a learner, which accepts no login"))
         }
         Err(error) if sample.reports_leader().is_some() => {
-            Finding::warning("members", format!("{name} runs but does not answer ({error})"))
+            Finding::warning("members", format!("{name} is running but does not respond ({error})"))
                 .next(access_advice(error).unwrap_or(SEE_QUORUM))
         }
         Err(error) => {
@@ -62,7 +62,7 @@ fn member(sample: &Sample) -> Finding {
                 "start {name} or read its log; only if its data is lost, run `engram ctl member \
                  replace {name} --name NAME --peer-urls URL`"
             );
-            Finding::warning("members", format!("{name} does not answer ({error})"))
+            Finding::warning("members", format!("{name} does not respond ({error})"))
                 .next(access_advice(error).unwrap_or(&start))
         }
     }
@@ -109,7 +109,7 @@ pub(super) fn quorum(seen: &Examination, now_s: i64) -> Finding {
     let (all, _, quorum) = voters(&seen.samples);
     let serving = seen.responding().filter(|(it, _, tests)| it.votes() && !is_stalled(tests));
     let well = serving.count().min(all);
-    let figures = format!("{well} of {all} voting members are well, {quorum} are needed");
+    let figures = format!("{well} of {all} voting members are healthy, {quorum} are needed");
     match well.checked_sub(quorum) {
         // A linearizable read proves a quorum, even if this machine does not reach its members.
         None if well > 0 || seen.is_quorum_proven => {
@@ -118,15 +118,15 @@ pub(super) fn quorum(seen: &Examination, now_s: i64) -> Finding {
         None => Finding::bad("quorum", format!("{figures}: no writes are possible"))
             .next(recovery_steps(seen, now_s)),
         Some(0) if all > well => Finding::warning("quorum", format!("{figures}: none may be lost"))
-            .next("bring back the members that the other checks name"),
+            .next("bring back the members that the other checks report"),
         Some(0) if all > 1 => Finding::warning("quorum", format!("{figures}: none may be lost"))
             .next("add a member: `engram ctl member add NAME --learner --peer-urls URL`"),
-        Some(0) => Finding::well("quorum", format!("{figures}: a single member, on its own")),
+        Some(0) => Finding::well("quorum", format!("{figures}: a single-member cluster")),
         Some(margin) if all % 2 == 0 => Finding::warning(
             "quorum",
-            format!("{figures}: {margin} may be lost, as with one member less"),
+            format!("{figures}: {margin} may be lost, the same as with one member fewer"),
         )
-        .next("an odd number of voting members is as safe and cheaper"),
+        .next("an odd number of voting members is just as safe, and cheaper"),
         Some(margin) => Finding::well("quorum", format!("{figures}: {margin} may be lost")),
     }
 }
@@ -187,11 +187,11 @@ pub(super) fn leader(seen: &Examination) -> Finding {
                 0 => format!("{} has none", sample.name()),
                 id => {
                     let (name, term) = (sample.name(), status.raft_term);
-                    format!("{name} names {} in term {term}", seen.name_of(id))
+                    format!("{name} reports leader {} in term {term}", seen.name_of(id))
                 }
             });
             Finding::warning("leader", each.collect::<Vec<_>>().join(", "))
-                .next("run this again: an election may be going on")
+                .next("run this again: an election may be in progress")
         }
     }
 }
@@ -222,7 +222,7 @@ pub(super) fn versions(seen: &Examination) -> Finding {
     let mut minors: Vec<_> = all.iter().map(minor).collect();
     minors.dedup();
     let text = all.join(", ");
-    let next = "bring all members to the same version, one after the other";
+    let next = "bring all members to the same version, one at a time";
     match minors.as_slice() {
         [] => Finding::unchecked("versions"),
         [_] if all.len() == 1 => Finding::well("versions", text),

@@ -73,8 +73,8 @@ fn summary(findings: &[Finding], worst: DoctorVerdict) -> String {
         skipped => format!(", {skipped} skipped"),
     };
     match worst {
-        DoctorVerdict::Well => format!("{all} checks: all is well{skipped}"),
-        _ => format!("{all} checks: {bad} need you now, {warnings} warnings{skipped}"),
+        DoctorVerdict::Well => format!("{all} checks: no problems found{skipped}"),
+        _ => format!("{all} checks: {bad} need urgent attention, {warnings} warnings{skipped}"),
     }
 }
 

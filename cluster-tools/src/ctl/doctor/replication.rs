@@ -42,7 +42,7 @@ pub(super) fn reads(seen: &Examination) -> Finding {
 /// Checks the network links between the responding members, and their peer ports.
 pub(super) fn links(seen: &Examination) -> Finding {
     if seen.list_error.is_none() && seen.samples.len() == 1 && seen.responding().count() == 1 {
-        return Finding::well("links", "a single member has none".to_owned());
+        return Finding::well("links", "a single member has no links".to_owned());
     }
     let next = "open the peer ports between all members, and check their peer certificates";
     let mut parts = Vec::new();
@@ -97,7 +97,7 @@ fn reports(from: &Sample, to: &Sample) -> Option<bool> {
 pub(super) fn lag(seen: &Examination) -> Finding {
     let (committed, waited) = seen.earlier;
     let behind = |applied: u64| committed.saturating_sub(applied);
-    let next = "look at its disk and network; `engram ctl top` shows whether it catches up";
+    let next = "check its disk and network; `engram ctl top` shows whether it catches up";
     let parts = seen.responding().map(|(sample, status, _)| {
         let lag = behind(status.raft_applied_index);
         let text = format!("{} is {lag} entries behind", sample.name());
@@ -119,7 +119,7 @@ pub(super) fn lag(seen: &Examination) -> Finding {
 
 /// Compares the members' clocks with this machine's.
 pub(super) fn clocks(seen: &Examination) -> Finding {
-    let next = "let all machines keep time with NTP; certificates and tokens depend on it";
+    let next = "synchronize all clocks with NTP; certificates and tokens depend on the time";
     let parts = seen.responding().map(|(sample, ..)| {
         let Some(ahead) = sample.clock_ahead_s else {
             return Finding::skipped("clocks", format!("{} reports no time", sample.name()));
@@ -132,5 +132,5 @@ pub(super) fn clocks(seen: &Examination) -> Finding {
             _ => Finding::well("clocks", text),
         }
     });
-    Finding::worst("clocks", parts.collect(), format!("they agree within {CLOCK_WARNING_S} s"))
+    Finding::worst("clocks", parts.collect(), format!("all clocks agree within {CLOCK_WARNING_S} s"))
 }

@@ -100,7 +100,7 @@ pub(super) fn syncs(seen: &Examination) -> Finding {
             _ => Finding::well("disk", sample.name()),
         }
     });
-    let well = format!("syncs end within {} ms", SYNC_WARNING.as_millis());
+    let well = format!("syncs finish within {} ms", SYNC_WARNING.as_millis());
     Finding::worst("disk", parts.collect(), well)
 }
 
@@ -114,7 +114,7 @@ pub(super) fn space(seen: &Examination) -> Finding {
         }
         parts
     });
-    Finding::worst("space", parts.collect(), "all volumes have room".to_owned())
+    Finding::worst("space", parts.collect(), "all volumes have enough free space".to_owned())
 }
 
 fn volume(sample: &Sample, available: &Series) -> Option<Finding> {
@@ -179,13 +179,13 @@ pub(super) fn alarms(seen: &Examination) -> Finding {
     }
     let raised = observe::alarms(&seen.samples);
     if raised.is_empty() {
-        return Finding::well("alarms", "none is raised".to_owned());
+        return Finding::well("alarms", "no alarm is active".to_owned());
     }
     let each = raised.iter().map(|(kind, id)| format!("{kind} of {id:x} ({})", seen.name_of(*id)));
     let next = if raised.iter().any(|(kind, _)| *kind == "CORRUPT") {
         "engram ctl endpoint hashkv --cluster, then `member replace` the one that differs"
     } else {
-        "make room as the checks `space` and `quota` advise, then run `engram ctl alarm disarm`"
+        "free space as the checks `space` and `quota` advise, then run `engram ctl alarm disarm`"
     };
     Finding::bad("alarms", each.collect::<Vec<_>>().join(", ")).next(next)
 }
@@ -193,7 +193,7 @@ pub(super) fn alarms(seen: &Examination) -> Finding {
 /// Compares the hashes of the members' histories.
 pub(super) fn hashes(seen: &Examination) -> Finding {
     if seen.list_error.is_none() && seen.samples.len() == 1 && seen.responding().count() == 1 {
-        return Finding::well("hashes", "a single member has no other to differ from".to_owned());
+        return Finding::well("hashes", "a single member has no peer to compare with".to_owned());
     }
     let (mut found, mut parts) = (Vec::new(), Vec::new());
     for (sample, _, tests) in seen.responding() {
@@ -220,7 +220,7 @@ pub(super) fn hashes(seen: &Examination) -> Finding {
     };
     let revision = first.hash_revision;
     parts.push(if found.iter().any(|(_, it)| it.compact_revision != first.compact_revision) {
-        Finding::skipped("hashes", "not comparable while a compaction is going on".to_owned())
+        Finding::skipped("hashes", "not comparable while a compaction is in progress".to_owned())
     } else if found.iter().all(|(_, it)| it.hash == first.hash) {
         Finding::well("hashes", String::new())
     } else {

@@ -282,7 +282,7 @@ fn a_voter_that_has_no_vote_yet_is_not_needed_for_the_quorum() {
         it.fail(&[2], REFUSED);
         it.report(1, "engram_raft_pending_voters 1");
     };
-    assert_reports(&[(pending, "warning members", "m2 does not answer")]);
+    assert_reports(&[(pending, "warning members", "m2 does not respond")]);
 }
 
 #[test]

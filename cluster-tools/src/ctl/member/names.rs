@@ -83,7 +83,7 @@ pub(super) fn find<'a>(
         (None, []) => Ok(None),
         (None, [member]) => Ok(Some(member)),
         (None, many) => {
-            let text = format!("{} members are named {wanted:?}: give the id", many.len());
+            let text = format!("{} members are named {wanted:?}: specify the ID", many.len());
             Err(ToolError::Usage(text))
         }
     }

@@ -78,14 +78,14 @@ impl Margin {
         let risk = |what: String| Err(ToolError::of(Id::QuorumAtRisk, what));
         if healthy < quorum(voters) {
             return risk(format!(
-                "{healthy} of {voters} voting members answer and know a leader, {} are needed",
+                "{healthy} of {voters} voting members respond and know a leader, {} are needed",
                 quorum(voters)
             ));
         }
         // Between the promotion and the removal, the cluster has one extra voter.
         if healthy + 1 < quorum(voters + 1) {
             return risk(format!(
-                "after the promotion {} of {} voting members would answer, {} are needed",
+                "after the promotion {} of {} voting members would be up, {} are needed",
                 healthy + 1,
                 voters + 1,
                 quorum(voters + 1)
@@ -94,7 +94,7 @@ impl Margin {
         let left = healthy + 1 - usize::from(old_is_healthy);
         if left < quorum(voters) {
             return risk(format!(
-                "after the removal {left} of {voters} voting members would answer, {} are needed",
+                "after the removal {left} of {voters} voting members would be up, {} are needed",
                 quorum(voters)
             ));
         }
@@ -133,20 +133,20 @@ pub(super) async fn run(global: &Global, replace: Replace) -> Result<(), ToolErr
     }
     let Some(old) = old else {
         let Some(new) = new.cloned() else { return Err(nobody(&replace)) };
-        notice("the old member is gone already");
+        notice("the old member has already been removed");
         drill.bring_in(&new).await?;
         return drill.finish().await;
     };
     if drill.takes_address_of(old) && drill.responds(old).await {
         let old = &replace.old;
         let text =
-            format!("{old} is still running at these peer URLs: stop it, or give other ones");
+            format!("{old} is still running at these peer URLs: stop it, or use other URLs");
         return Err(ToolError::Usage(text));
     }
     let old = old.clone();
     let (new, old_is_gone) = match new {
         Some(new) => {
-            notice(format!("going on: {:x} was added before", new.id));
+            notice(format!("resuming: {:x} was added earlier", new.id));
             (new.clone(), false)
         }
         None => drill.add(&members, &old).await?,
@@ -161,7 +161,7 @@ pub(super) async fn run(global: &Global, replace: Replace) -> Result<(), ToolErr
 fn nobody(replace: &Replace) -> ToolError {
     let Replace { old, name, peer_urls, .. } = replace;
     let text = format!(
-        "no member has the id or name {old:?}; if it was removed already, go on with `engram ctl \
+        "no member has the id or name {old:?}; if it was already removed, resume with `engram ctl \
          member add {name} --learner --peer-urls {}` and run this again",
         peer_urls.join(",")
     );
@@ -255,7 +255,7 @@ impl Drill<'_> {
         }
         let Margin { voters, healthy } = margin;
         notice(format!(
-            "{healthy} of {voters} voting members answer and know a leader, quorum {}",
+            "{healthy} of {voters} voting members respond and know a leader, quorum {}",
             quorum(voters)
         ));
         let mut old_is_gone = self.vacate_address(old).await?;
@@ -271,7 +271,7 @@ impl Drill<'_> {
                     return Ok((added, old_is_gone));
                 }
                 Err(status) if is_passing(&status) && !old_is_well && !old_is_gone => {
-                    notice(format!("the old member is down, and so {}", status.message()));
+                    notice(format!("the old member is down, so adding failed: {}", status.message()));
                     self.remove(old, 0).await?;
                     old_is_gone = true;
                 }
@@ -343,9 +343,9 @@ impl Drill<'_> {
         let Some(new) = members.iter().find(|member| member.id == id) else {
             return "it is no longer a member".to_owned();
         };
-        let Some(url) = new.client_urls.first() else { return "waiting for its start".to_owned() };
+        let Some(url) = new.client_urls.first() else { return "waiting for the member to start".to_owned() };
         let Ok(status) = status_of(&self.global, url).await else {
-            return format!("started, but {url} does not answer here");
+            return format!("started, but {url} is not reachable from here");
         };
         let others = members.iter().filter(|member| member.id != id);
         let urls: Vec<_> = others.flat_map(|member| &member.client_urls).collect();
@@ -371,7 +371,7 @@ impl Drill<'_> {
             return Err(ToolError::of(
                 Id::QuorumAtRisk,
                 format!(
-                    "after the removal of {:x} only {left} of {} voting members would answer, {} \
+                    "after the removal of {:x} only {left} of {} voting members would be up, {} \
                      are needed; run this again when they are back",
                     old.id,
                     margin.voters - 1,
@@ -392,7 +392,7 @@ impl Drill<'_> {
             }
             self.pause(format!("{:x} could not be removed", old.id)).await?;
         }
-        notice(format!("removed {:x}: stop it and delete its data folder", old.id));
+        notice(format!("removed {:x}: stop it and delete its data directory", old.id));
         Ok(())
     }
 
@@ -408,7 +408,7 @@ impl Drill<'_> {
             let request = pb::MoveLeaderRequest { target_id: new };
             match MaintenanceClient::new(wire).move_leader(request).await {
                 Ok(_) => notice(format!("moved leadership to {new:x}")),
-                Err(status) => notice(format!("leadership stays: {}", status.message())),
+                Err(status) => notice(format!("leadership was not moved: {}", status.message())),
             }
             return;
         }
@@ -416,10 +416,10 @@ impl Drill<'_> {
 
     async fn roll_back(&self, new: Option<&pb::Member>) -> Result<(), ToolError> {
         match new {
-            None => notice("nothing to take back: no member has these peer URLs"),
+            None => notice("nothing to roll back: no member has these peer URLs"),
             Some(new) if !new.is_learner => {
                 let text = format!(
-                    "{:x} votes already: finish with the same command without --rollback, or \
+                    "{:x} is already a voter: finish with the same command without --rollback, or \
                      remove it with `engram ctl member remove {:x}`",
                     new.id, new.id
                 );
@@ -470,11 +470,11 @@ mod tests {
         };
         assert!(allows(1, 1, true), "one member is replaced by another");
         assert!(allows(3, 3, true));
-        assert!(allows(3, 2, false), "a dead member of three is what this is for");
-        assert!(allows(3, 2, true), "as many are left as were");
+        assert!(allows(3, 2, false), "one dead member of three can be replaced");
+        assert!(allows(3, 2, true), "the number of healthy voters is unchanged");
         assert!(!allows(3, 1, false) && !allows(3, 1, true), "there is no quorum");
-        assert!(!allows(2, 1, false), "one of two is none");
-        assert!(allows(5, 3, false), "no margin is left, but a majority is");
+        assert!(!allows(2, 1, false), "one of two voters is not a quorum");
+        assert!(allows(5, 3, false), "a bare majority is enough");
         assert!(!allows(4, 2, false));
         assert_eq!([1, 2, 3, 4, 5].map(quorum), [1, 2, 2, 3, 3]);
     }

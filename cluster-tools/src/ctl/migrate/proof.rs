@@ -51,8 +51,8 @@ impl Work {
         self.bar.finish_and_clear();
         if theirs != ours {
             let text = format!(
-                "the sides differ: the source has {} keys at revision {source}, the target {} at \
-                 {target}. If nobody else writes to the target, this is a bug",
+                "the clusters differ: the source has {} keys at revision {source}, the target {} at \
+                 {target}. If no other client writes to the target, this is a bug",
                 theirs.keys, ours.keys
             );
             return Err(ToolError::of(Id::CopyDiffers, text));

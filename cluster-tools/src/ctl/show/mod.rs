@@ -26,7 +26,7 @@ pub(crate) use table::Table;
 use crate::ToolError;
 use crate::catalogue::Id;
 
-const NO_MESSAGE: &str = "protobuf is not supported as output format here: the answer is not a single etcd message; \
+const NO_MESSAGE: &str = "protobuf is not supported as output format here: the output is not a single etcd message; \
  use -o json";
 
 /// The format in which a response is written to standard output.

@@ -75,7 +75,7 @@ impl TopFigures {
         };
         [
             format!("cluster {:x}  revision {}", self.cluster, self.revision),
-            format!("{well} of {all} voters answer, quorum {quorum}, {margin}"),
+            format!("{well} of {all} voters healthy, quorum {quorum}, {margin}"),
         ]
     }
 
@@ -267,7 +267,7 @@ mod tests {
         assert_eq!(picture.rows[0].puts_per_s, Some(10.0));
         assert_eq!(picture.rows[0].lag, 3);
         assert_eq!(picture.rows[0].role, "leader");
-        assert!(picture.headline().contains("1 of 1 voters answer, quorum 1, can lose 0"));
+        assert!(picture.headline().contains("1 of 1 voters healthy, quorum 1, can lose 0"));
         let restarted = [sample(began + Duration::from_secs(4), 1, 100)];
         assert_eq!(TopFigures::of(Some(&now), &restarted, Vec::new()).rows[0].puts_per_s, None);
     }

@@ -45,7 +45,7 @@ pub(super) fn lines(picture: &TopFigures, width: usize, height: usize) -> Vec<(S
     lines.extend(table.lines().map(|line| shorten(line, width)).zip(styles));
     lines.extend(picture.reasons().iter().flat_map(|text| paragraph(text, LineStyle::Fault)));
     if !hidden.is_empty() {
-        lines.extend(paragraph(&format!("… no room for {}", hidden.join(", ")), LineStyle::Hint));
+        lines.extend(paragraph(&format!("… hidden columns: {}", hidden.join(", ")), LineStyle::Hint));
     }
     if lines.len() > height && height > 1 {
         let more = format!("… {} more lines", lines.len() + 1 - height);
@@ -160,7 +160,7 @@ mod tests {
     fn eighty_columns_show_whole_numbers_and_mark_what_is_left_out() {
         let text = screen(80, 24).join("\n");
         assert!(text.starts_with("ALARM NOSPACE of control-plane-of-production-2\n"), "{text}");
-        for part in ["control…uction-3  follower", " 1234567890 ", "50 % of 2.1 GB", "room for ID"]
+        for part in ["control…uction-3  follower", " 1234567890 ", "50 % of 2.1 GB", "columns: ID"]
         {
             assert!(text.contains(part), "{part}: {text}");
         }

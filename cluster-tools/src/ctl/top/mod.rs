@@ -82,7 +82,7 @@ async fn look(global: &Global) -> Result<(Vec<Sample>, Vec<String>), ToolError> 
     if samples.iter().all(|sample| sample.status.is_err()) {
         let reason = samples.iter().find_map(|sample| sample.status.as_ref().err().cloned());
         let reason = unlisted.or(reason).unwrap_or_default();
-        return Err(ToolError::Unhealthy(format!("no member answers: {reason}")));
+        return Err(ToolError::Unhealthy(format!("no member responds: {reason}")));
     }
     let notes = unlisted.map(|why| format!("members unknown: {why}")).into_iter().collect();
     Ok((samples, notes))

@@ -167,7 +167,7 @@ impl DiskFault {
         fill.args(["--mount", "--target", &pid, "dd", "if=/dev/zero", &ballast, "bs=64k"]);
         let filled = fill.output()?;
         let complaint = String::from_utf8_lossy(&filled.stderr);
-        ensure!(complaint.contains(NO_ROOM), "there is still room: {complaint}");
+        ensure!(complaint.contains(NO_ROOM), "there is still space: {complaint}");
         Ok(())
     }
 
@@ -217,7 +217,7 @@ async fn fails(mut disk: FaultyDisk, cause: &str) -> Result<()> {
         // files.
         if acknowledged > PUTS_BEFORE {
             let written = maintenance.defragment(pb::DefragmentRequest {}).await;
-            ensure!(written.is_err(), "a defragmentation without room");
+            ensure!(written.is_err(), "defragmented on a full disk");
         }
     }
     ensure!(acknowledged >= PUTS_BEFORE, "put {acknowledged}: {}", member.tail());

@@ -46,6 +46,6 @@ async fn one(member: &Member, headers: &str, body: &str) -> Result<()> {
     let read = tokio::time::timeout(ANSWER_WITHIN, stream.read_to_end(&mut answer)).await;
     read.context("the connection stays open")?.context("the answer")?;
     let answer = String::from_utf8_lossy(&answer);
-    ensure!(answer.matches("HTTP/1.1 200").count() <= 1, "two answers: {answer}");
+    ensure!(answer.matches("HTTP/1.1 200").count() <= 1, "two responses: {answer}");
     guard::after(member, before, CASE_BYTES_MAX).await
 }

@@ -72,7 +72,7 @@ pub(super) async fn run(
     }
     println!("  damage: {met:?}");
     let reported = (met.refusals > 0 && met.snapshots_refused > 0).then_some(());
-    outcome.check(56, "damage that is met is told", reported.ok_or("nobody met any damage"));
+    outcome.check(56, "damage that is met is told", reported.ok_or("the corruption was never detected"));
     Ok(())
 }
 
@@ -105,7 +105,7 @@ async fn damaged(
     member.ready().await?;
     let channel = dial(member.client_url()).await?;
     // Defragment to get new files, of which nothing is cached in memory yet.
-    ensure!(defragment(&channel).await, "a sound member is not defragmented");
+    ensure!(defragment(&channel).await, "defragmenting an intact member failed");
     turn_bits(data, number)?;
     let work = async {
         let snapshot = async { snapshot(&channel, pairs).await };
@@ -192,8 +192,8 @@ fn right(found: &[proto::mvccpb::KeyValue], key: &Bytes, whole: bool, pairs: &Pa
     let wanted = if whole { pairs.len() } else { 1 };
     ensure!(found.len() == wanted, "{} pairs instead of {wanted}", found.len());
     for pair in found {
-        ensure!(whole || pair.key == key, "another key than {key:?}");
-        ensure!(pairs.get(&pair.key) == Some(&pair.value), "another value at {:?}", pair.key);
+        ensure!(whole || pair.key == key, "got a key other than {key:?}");
+        ensure!(pairs.get(&pair.key) == Some(&pair.value), "wrong value at {:?}", pair.key);
     }
     Ok(())
 }
@@ -235,7 +235,7 @@ async fn snapshot(channel: &Channel, pairs: &Pairs) -> Result<bool> {
             missing.remove(&here);
         }
     }
-    ensure!(missing.is_empty(), "a whole snapshot without {} values", missing.len());
+    ensure!(missing.is_empty(), "a completed snapshot lacks {} values", missing.len());
     Ok(true)
 }
 
@@ -248,7 +248,7 @@ async fn ended(member: &mut Member) -> Result<()> {
         }
         ensure!(
             Instant::now() < deadline,
-            "it says that it stops, and does not: {}",
+            "the member announced a stop but keeps running: {}",
             member.tail()
         );
         crate::pause::pause(POLL).await;
@@ -269,7 +269,7 @@ async fn restarted(member: &mut Member, pairs: &Pairs) -> Result<()> {
             guard::quiet_log(member)?;
             let tail = member.tail();
             let is_clear = tail.lines().last().is_some_and(|line| line.starts_with("engram: "));
-            ensure!(is_clear, "it ended without a clear line: {tail}");
+            ensure!(is_clear, "the member exited without a clear error: {tail}");
             return Ok(());
         }
         let all = pb::RangeRequest { key: "k".into(), range_end: "l".into(), ..Default::default() };
@@ -282,7 +282,7 @@ async fn restarted(member: &mut Member, pairs: &Pairs) -> Result<()> {
                 Err(_) => return Ok(()),
             }
         }
-        ensure!(Instant::now() < deadline, "neither ends nor answers: {}", member.tail());
+        ensure!(Instant::now() < deadline, "neither exits nor responds: {}", member.tail());
         crate::pause::pause(POLL).await;
     }
 }

@@ -147,7 +147,7 @@ async fn snapshot(
     parts.push(Part::End(peer::SnapshotEnd { total_bytes }));
     let chunks = parts.into_iter().map(|part| peer::SnapshotChunk { part: Some(part) });
     let sending = stranger.client.snapshot(tokio_stream::iter(chunks.collect::<Vec<_>>()));
-    let answer = tokio::time::timeout(ANSWER_WITHIN, sending).await.context("no answer")?;
+    let answer = tokio::time::timeout(ANSWER_WITHIN, sending).await.context("no response")?;
     match (answer, expected) {
         (Ok(_), None) => {}
         (Err(refused), Some(expected)) if refused.message().ends_with(expected) => {}
@@ -155,7 +155,7 @@ async fn snapshot(
     }
     let began = Instant::now();
     while let Err(error) = put_once(member).await {
-        ensure!(began.elapsed() < SERVES_WITHIN, "it does not serve again: {error:#}");
+        ensure!(began.elapsed() < SERVES_WITHIN, "the member does not serve again: {error:#}");
         crate::pause::pause(POLL).await;
     }
     // The put only rewrites its own key with the value that it already had.
@@ -207,9 +207,9 @@ async fn announced(member: &Member, path: &str, expected: &str) -> Result<()> {
         let texts = values.map(|raw| raw.map(|raw| decoded(raw.as_bytes())).unwrap_or_default());
         anyhow::Ok(texts.join(" "))
     };
-    let answer = tokio::time::timeout(ANSWER_WITHIN, answer).await.context("no answer")??;
+    let answer = tokio::time::timeout(ANSWER_WITHIN, answer).await.context("no response")??;
     driving.abort();
-    ensure!(programs::glob(expected, &answer), "another answer: {answer}");
+    ensure!(programs::glob(expected, &answer), "unexpected response: {answer}");
     guard::after(member, before, CASE_BYTES_MAX).await
 }
 

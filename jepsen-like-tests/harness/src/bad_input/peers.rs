@@ -157,7 +157,7 @@ async fn one(member: &Member, stranger: &mut Stranger, send: Send, expected: &st
     let reply = loop {
         let reply = stranger.send(send).await;
         let reply = reply.err().map_or_else(
-            || "it was taken".to_owned(),
+            || "it was accepted".to_owned(),
             |status| format!("{:?}: {}", status.code(), status.message()),
         );
         // Retry while the member is still discarding the previous snapshot transfer.
@@ -354,7 +354,7 @@ async fn removed_member(programs: &Programs, folder: &Path) -> Result<()> {
         removed.header.from_identity = gone.to_identity.clone();
         removed.leader.term += 5;
         let reply = removed.client.vote(removed.vote()).await.context("a vote")?.into_inner();
-        ensure!(!reply.vote_granted, "it got a vote");
+        ensure!(!reply.vote_granted, "the removed member got a vote");
         put(member).await?;
     }
     ensure!(term(&members[0]).await? == before, "the term has changed");

@@ -160,7 +160,7 @@ impl Tool<'_> {
             let printed = String::from_utf8_lossy(&output.stderr);
             let words = format!("data-dir {:?} not empty or could not be read", data.display());
             ensure!(output.status.code() == Some(1) && printed.contains(&words), "{printed}");
-            ensure!(std::fs::read_dir(&data)?.count() == 1, "it left something there");
+            ensure!(std::fs::read_dir(&data)?.count() == 1, "the tool left files in the directory");
         }
         Ok(())
     }

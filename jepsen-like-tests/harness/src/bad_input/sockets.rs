@@ -187,7 +187,7 @@ async fn without_files(programs: &Programs, folder: &Path, whose: Port) -> Resul
     drop(open);
     let deadline = Instant::now() + PATIENCE;
     while guard::read(&member).await.is_err() {
-        ensure!(Instant::now() < deadline, "nobody is let in afterwards");
+        ensure!(Instant::now() < deadline, "no client is served afterwards");
         crate::pause::pause(POLL).await;
     }
     let grown = member.resident_bytes().saturating_sub(resident);

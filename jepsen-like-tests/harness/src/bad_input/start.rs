@@ -213,7 +213,7 @@ impl StartSite {
                 process.kill()?;
                 return Ok(StartOutcome::Serves);
             }
-            ensure!(Instant::now() < deadline, "neither ends nor serves: {}", process.tail());
+            ensure!(Instant::now() < deadline, "neither exits nor serves: {}", process.tail());
             crate::pause::pause(POLL).await;
         }
     }
@@ -280,7 +280,7 @@ fn tools(programs: &Programs, folder: &Path, words: &[&str], code: i32, text: &s
         let message = String::from_utf8_lossy(&output.stderr).into_owned();
         ensure!(!message.contains("panicked"), "{side}: a panic: {message}");
         let found = output.status.code();
-        ensure!(listing(&folder) == before, "{side}: it left something behind");
+        ensure!(listing(&folder) == before, "{side}: the tool left files behind");
         ensure!(found.is_some_and(|found| found > 0), "{side}: {found:?}: {message}");
         let same = side == "engram" || found == Some(code);
         ensure!(same && message.contains(text), "{side}: code {found:?}, {message}");

@@ -99,13 +99,13 @@ fn mebibytes(bytes: u64) -> f64 {
 
 /// Resets the member's peak resident memory (proc(5), `clear_refs`).
 fn forget_peak(member: &Member) -> Result<()> {
-    let pid = member.pid().context("the member does not run")?;
+    let pid = member.pid().context("the member is not running")?;
     std::fs::write(format!("/proc/{pid}/clear_refs"), "5").context("its /proc/PID/clear_refs")
 }
 
 /// Returns the member's peak resident memory in MiB.
 fn peak(member: &Member) -> Result<f64> {
-    let pid = member.pid().context("the member does not run")?;
+    let pid = member.pid().context("the member is not running")?;
     let text = std::fs::read_to_string(format!("/proc/{pid}/status"))?;
     let line = text.lines().find_map(|line| line.strip_prefix("VmHWM:"));
     let kilobytes = line.and_then(|line| line.split_whitespace().next()).context("no VmHWM")?;

@@ -45,7 +45,7 @@ pub(super) async fn measure(bench: &mut Bench<'_>) -> Result<()> {
 /// Returns the bytes that a member's process has caused to be written to disk (proc(5),
 /// `write_bytes`).
 fn written_bytes(member: &Member) -> Result<u64> {
-    let pid = member.pid().context("the member does not run")?;
+    let pid = member.pid().context("the member is not running")?;
     let text = std::fs::read_to_string(format!("/proc/{pid}/io")).context("its /proc/PID/io")?;
     let line = text.lines().find_map(|line| line.strip_prefix("write_bytes: "));
     line.context("no write_bytes there")?.parse().context("write_bytes")

@@ -139,11 +139,11 @@ async fn leaves_others_alone(program: &Path, folder: &Path) -> Result<()> {
     let (_never, interrupted) = watch::channel(false);
     let mut report = CheckReport::default();
     running_cluster::use_and_remove(&sites, &prefix, (1, 2), interrupted, &mut report).await?;
-    ensure!(report.counts.answered > 0, "no client was answered");
+    ensure!(report.counts.answered > 0, "no client got a response");
     ensure!(report.findings.is_empty(), "{}", report.summary());
     ensure!(running_cluster::count(site, PREFIX).await? == 0, "the prefix was not removed");
-    ensure!(running_cluster::count(site, "checked").await? == 1, "somebody else's key is gone");
+    ensure!(running_cluster::count(site, "checked").await? == 1, "an unrelated key was deleted");
     client::write(&mut kv, "checked/theirs", "theirs".to_owned()).await?;
-    ensure!(running_cluster::prepare(&arguments).await.is_err(), "a prefix in use was taken");
+    ensure!(running_cluster::prepare(&arguments).await.is_err(), "a prefix in use was accepted");
     Ok(())
 }

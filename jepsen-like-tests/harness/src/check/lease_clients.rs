@@ -111,7 +111,7 @@ pub(super) async fn renew(line: ClientLine, id: i64) -> Result<i64> {
     let asked = async {
         let request = tokio_stream::once(LeaseKeepAliveRequest { id });
         let mut answers = LeaseClient::new(line).lease_keep_alive(request).await?.into_inner();
-        let answer = answers.message().await?.context("no answer to a renewal")?;
+        let answer = answers.message().await?.context("no response to a renewal")?;
         anyhow::Ok(answer.ttl)
     };
     tokio::time::timeout(ANSWER_DEADLINE, asked).await?

@@ -166,7 +166,7 @@ impl OwnCluster {
                     return Ok(at);
                 }
             }
-            ensure!(Instant::now() < deadline, "no member leads");
+            ensure!(Instant::now() < deadline, "no member is the leader");
             crate::pause::pause(POLL).await;
         }
     }

@@ -244,7 +244,7 @@ mod tests {
         // The test process acts as the second member.
         lines.know(1, Some(std::process::id()));
         lines.cut_off(Some(Cut::Silent(1)));
-        let mut client = TcpStream::connect(("127.0.0.1", called)).await.expect("it answers");
+        let mut client = TcpStream::connect(("127.0.0.1", called)).await.expect("the proxy accepts");
         client.write_all(b"a").await.expect("written");
         let mut accept = std::pin::pin!(server.accept());
         assert!(futures::poll!(&mut accept).is_pending());
@@ -258,7 +258,7 @@ mod tests {
         assert_eq!(stream.read_u8().await.expect("read"), b'b');
         lines.cut_off(Some(Cut::Refused(1)));
         assert_eq!(stream.read(&mut [0]).await.expect("its other end closes it"), 0);
-        let mut refused = TcpStream::connect(("127.0.0.1", called)).await.expect("it answers");
+        let mut refused = TcpStream::connect(("127.0.0.1", called)).await.expect("the proxy accepts");
         assert_eq!(refused.read(&mut [0]).await.unwrap_or(0), 0);
     }
 }

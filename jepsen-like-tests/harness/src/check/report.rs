@@ -242,7 +242,7 @@ mod tests {
         let (lost, early) = (finding(Promise::WatchComplete), finding(Promise::ProgressCovers));
         report.add(round("round 2"), vec![lost.clone(), early, lost]);
         let summary = report.summary();
-        let text = "1. Broken: A watch leaves out no change, or says that it was compacted \
+        let text = "1. Broken: A watch delivers every change, or reports a compaction \
                     (2 times; the first: round 2).\n\n   Something happened.\n     what was told\n";
         assert!(summary.contains(text), "{summary}");
         assert!(summary.contains("2. Broken: A progress notification"), "{summary}");

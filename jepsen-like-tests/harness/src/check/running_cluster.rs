@@ -64,7 +64,7 @@ pub(super) async fn prepare(arguments: &CheckArguments) -> Result<(Vec<Site>, St
         format!("engram-check/{number:08x}/")
     });
     ensure!(!prefix.is_empty(), "--prefix is empty: all keys would be below it");
-    ensure!(prefix.is_ascii(), "--prefix holds more than ASCII characters");
+    ensure!(prefix.is_ascii(), "--prefix must contain only ASCII characters");
     let sites = reach(arguments).await?;
     let present = count(&sites[0], &prefix).await?;
     ensure!(
@@ -202,7 +202,7 @@ async fn log_in(access: &ClientAccess, name: &str, password: &str) -> Result<Str
     let request = AuthenticateRequest { name: name.to_owned(), password: password.to_owned() };
     match AuthClient::new(access.dial().await?).authenticate(timed(request)).await {
         Ok(answer) => Ok(answer.into_inner().token),
-        Err(status) => bail!("{} refuses the user {name}: {}", access.url(), status.message()),
+        Err(status) => bail!("{} rejected the user {name}: {}", access.url(), status.message()),
     }
 }
 
@@ -222,7 +222,7 @@ pub(super) async fn count(site: &Site, prefix: &str) -> Result<i64> {
     match KvClient::new(site.access.dial().await?).range(timed(request)).await {
         Ok(answer) => Ok(answer.into_inner().count),
         Err(status) => {
-            bail!("{} refuses to read below {prefix:?}: {}", site.name, status.message())
+            bail!("{} rejected a read below {prefix:?}: {}", site.name, status.message())
         }
     }
 }

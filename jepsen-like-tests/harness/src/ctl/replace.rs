@@ -89,7 +89,7 @@ impl Ctl<'_> {
                 return Ok(id.to_owned());
             }
             if began.elapsed() > DEADLINE {
-                bail!("nobody leads:\n{table}");
+                bail!("there is no leader:\n{table}");
             }
             pause(POLL).await;
         }

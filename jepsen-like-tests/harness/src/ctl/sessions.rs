@@ -69,7 +69,7 @@ impl Ctl<'_> {
     /// Runs a command and returns its output. Fails if the command fails or times out.
     async fn well(&self, mut command: Command) -> Result<String> {
         let output = tokio::time::timeout(IDLE + DEADLINE, command.output());
-        let output = output.await.context("it does not end")??;
+        let output = output.await.context("the command timed out")??;
         if !output.status.success() {
             bail!("{}: {}", output.status, String::from_utf8_lossy(&output.stderr));
         }
@@ -96,7 +96,7 @@ impl OpenCommand {
 
     async fn line(&mut self) -> Result<String> {
         let line = tokio::time::timeout(IDLE + DEADLINE, self.lines.next_line());
-        line.await.context("it says nothing")??.context("it ended")
+        line.await.context("the command printed nothing")??.context("it ended")
     }
 
     /// Reads output until a line contains `wanted`.
@@ -104,7 +104,7 @@ impl OpenCommand {
         let began = Instant::now();
         while !self.line().await?.contains(wanted) {
             if began.elapsed() > IDLE + DEADLINE {
-                bail!("it never says {wanted}");
+                bail!("the command never printed {wanted}");
             }
         }
         Ok(())
@@ -184,7 +184,7 @@ async fn mirror(ctl: &Ctl<'_>) -> Result<()> {
         let copy = key.replacen('s', "d", 1);
         while ctl.well(ctl.command(&["get", &copy])).await?.is_empty() {
             if began.elapsed() > DEADLINE {
-                bail!("{copy} does not come");
+                bail!("{copy} was not mirrored");
             }
             pause(process::POLL).await;
         }

@@ -55,7 +55,7 @@ impl DiffCall {
 pub(crate) fn pool() -> &'static DescriptorPool {
     static POOL: OnceLock<DescriptorPool> = OnceLock::new();
     POOL.get_or_init(|| {
-        DescriptorPool::decode(services::DESCRIPTORS).expect("our own descriptors are whole")
+        DescriptorPool::decode(services::DESCRIPTORS).expect("the built-in descriptors are valid")
     })
 }
 

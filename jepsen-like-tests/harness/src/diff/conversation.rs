@@ -178,7 +178,7 @@ async fn ask_both(peers: &mut [DiffPeer; 2], turn: &Turn) -> Result<Option<[Peer
         _ => {}
     }
     let [etcd, engram] = peers;
-    let limit = |peer: &'static str| move |_| anyhow!("{peer} did not answer");
+    let limit = |peer: &'static str| move |_| anyhow!("{peer} did not respond");
     let (theirs, ours) = tokio::join!(
         timeout(ANSWER_DEADLINE, etcd.take(turn)),
         timeout(ANSWER_DEADLINE, engram.take(turn))

@@ -257,7 +257,7 @@ impl DiffPeer {
         for member in 0..self.doors.len() {
             while self.leader(member).await? != Some(leader) {
                 if Instant::now() > deadline {
-                    bail!("member {member} does not hear of the new leader {leader}");
+                    bail!("member {member} does not report the new leader {leader}");
                 }
                 crate::pause::pause(process::POLL).await;
             }

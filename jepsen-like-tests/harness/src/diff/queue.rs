@@ -48,7 +48,7 @@ pub(super) async fn ask(
             // Wait until the call is either rejected or queued behind the other waiters.
             while !made.is_finished() && !peer.queue(&place.queue).await?.contains(&place.key) {
                 if Instant::now() > deadline {
-                    bail!("{call:?} neither waits nor is answered");
+                    bail!("{call:?} neither waits nor returns");
                 }
                 crate::pause::pause(POLL).await;
             }

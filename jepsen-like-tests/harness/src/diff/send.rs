@@ -223,7 +223,7 @@ fn text(call: &DiffCall, mut value: Value, names: &Names) -> Result<String> {
     names.put(&mut value);
     masked::mask(call.rpc, &mut value);
     if call.rpc == "etcdserverpb.KV/Range" {
-        let request = RangeRequest::decode(call.request.clone()).context("our own request")?;
+        let request = RangeRequest::decode(call.request.clone()).context("decoding the request")?;
         masked::range(&request, &mut value);
     }
     Ok(value.to_string())

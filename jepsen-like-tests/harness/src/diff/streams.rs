@@ -96,7 +96,7 @@ impl DiffStream {
     pub(crate) async fn create(&self, create: WatchCreateRequest) -> Result<()> {
         let before = self.look(|collected| collected.created);
         self.send(RequestUnion::CreateRequest(create)).await?;
-        self.until("an answer to a watch request", |collected| collected.created > before).await
+        self.until("a response to a watch request", |collected| collected.created > before).await
     }
 
     pub(crate) async fn cancel(&self, watch_id: i64) -> Result<()> {
@@ -122,7 +122,7 @@ impl DiffStream {
                 crate::pause::pause(Duration::from_millis(1)).await;
             }
         }
-        bail!("no progress answer at revision {revision} within {QUIET_DEADLINE:?}")
+        bail!("no progress response at revision {revision} within {QUIET_DEADLINE:?}")
     }
 
     /// Takes the output delivered since the previous call.

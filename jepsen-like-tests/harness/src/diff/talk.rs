@@ -467,7 +467,7 @@ mod tests {
         let never = |rpc: &str| NEVER.iter().any(|(known, _)| *known == rpc);
         let missed: Vec<_> =
             rpcs().into_iter().filter(|rpc| !asked.contains(rpc) && !never(rpc)).collect();
-        assert!(missed.is_empty(), "nobody asks for {missed:?}");
+        assert!(missed.is_empty(), "no turn calls {missed:?}");
     }
 
     #[test]

@@ -181,7 +181,7 @@ impl DrillCluster {
                 Err(status) => again_later(status, "add", deadline).await?,
             }
         };
-        let id = added.member.context("an answer without the member")?.id;
+        let id = added.member.context("a response without the member")?.id;
         let sites = self.sites.iter().map(|site| format!("{}={}", site.name, site.peer_url));
         let mut all: Vec<String> = sites.collect();
         all.push(place.founder());
@@ -281,7 +281,7 @@ impl DrillCluster {
             let put =
                 pb::PutRequest { key: "much".into(), value: value.clone(), ..Default::default() };
             let answer = kv.put(put).await.context("a large put")?.into_inner();
-            revision = answer.header.context("an answer without a header")?.revision;
+            revision = answer.header.context("a response without a header")?.revision;
         }
         ensure!(revision > 0, "nothing was written");
         pause::until("the log is cut", CUT_DEADLINE, async || {

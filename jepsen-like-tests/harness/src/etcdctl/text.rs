@@ -207,7 +207,7 @@ mod tests {
         assert_eq!(short.border(&row(17)), row(18));
         assert_eq!(whole.border(&row(18)), row(18));
         for (own, width) in [(&short, 16), (&short, 18), (&whole, 17)] {
-            assert_eq!(own.border(&row(width)), row(width), "it is no border of that id");
+            assert_eq!(own.border(&row(width)), row(width), "the border does not match this ID");
         }
     }
 

@@ -150,7 +150,7 @@ impl Member {
         let mut process = self.process.take().ok_or_else(not_running)?;
         while process.status()?.is_none() {
             if started.elapsed() > READY_DEADLINE {
-                bail!("the member did not end after SIGTERM; its output: {}", self.tail());
+                bail!("the member did not exit after SIGTERM; its output: {}", self.tail());
             }
             crate::pause::pause(Duration::from_millis(2)).await;
         }
@@ -163,7 +163,7 @@ impl Member {
         let mut process = self.process.take().ok_or_else(not_running)?;
         while process.status()?.is_none() {
             if started.elapsed() > READY_DEADLINE {
-                bail!("the member does not end; its output: {}", self.tail());
+                bail!("the member did not exit; its output: {}", self.tail());
             }
             crate::pause::pause(POLL).await;
         }

@@ -426,7 +426,7 @@ async fn swap(
     } else {
         match answer.responses.first().and_then(|operation| operation.response.as_ref()) {
             Some(OpResponse::ResponseRange(range)) => SwapOutcome::Refused(found(range)),
-            other => return Err(Status::internal(format!("a range was asked for, not {other:?}"))),
+            other => return Err(Status::internal(format!("expected a range response, got {other:?}"))),
         }
     };
     let expected = seen.map(|found| found.value);

@@ -30,7 +30,7 @@ pub(crate) async fn agreed_revision(urls: &[String]) -> Result<i64> {
         let mut kv = KvClient::new(process::dial(url).await?);
         let request = PutRequest { key: "settled".into(), ..PutRequest::default() };
         let answer = kv.put(request).await?.into_inner();
-        last = answer.header.context("an answer without a header")?.revision;
+        last = answer.header.context("a response without a header")?.revision;
     }
     hashes(urls, last).await?;
     Ok(last)

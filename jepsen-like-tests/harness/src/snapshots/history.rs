@@ -133,7 +133,7 @@ pub(super) fn rights(tools: &Tools, url: &str) -> Result<Vec<String>> {
             Some(user) => tools.etcdctl_as(url, user, words),
             None => tools.etcdctl(url, words),
         };
-        let error = answer.err().context("it was let in")?.to_string();
+        let error = answer.err().context("the request was not rejected")?.to_string();
         // Keep only the last line, which is etcdctl's error. The earlier lines contain this run's
         // ports.
         Ok(error.lines().last().unwrap_or_default().to_owned())

@@ -218,7 +218,7 @@ fn copy_folder(from: &Path, to: &Path) -> Result<()> {
 }
 
 fn has(said: &str, words: &str) -> Result<()> {
-    held(said.contains(words), || format!("{words:?} was not said: {said}"))
+    held(said.contains(words), || format!("{words:?} is missing from the output: {said}"))
 }
 
 fn held(held: bool, otherwise: impl FnOnce() -> String) -> Result<()> {

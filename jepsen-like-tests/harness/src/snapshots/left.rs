@@ -20,7 +20,7 @@ pub(super) async fn left(
     let url = engram.client_url().to_owned();
     let peer = "--peer-urls=http://127.0.0.1:1";
     let added = tools.etcdctl(&url, &["member", "add", "gone", "--learner", peer])?;
-    let id = added.split_whitespace().nth(1).context("no id was told")?;
+    let id = added.split_whitespace().nth(1).context("the output has no member ID")?;
     tools.etcdctl(&url, &["put", "key", "value"])?;
     let mark = format!("{}removed", id.trim_start_matches('0')).into_bytes();
     let names = |file: &str| -> Result<bool> {

@@ -69,8 +69,8 @@ impl WriteLoad {
     pub(super) async fn reach(&self, writes: u64) -> Result<()> {
         let deadline = Instant::now() + DEADLINE;
         while self.seen.writes.load(Ordering::Acquire) < writes {
-            ensure!(Instant::now() < deadline, "the server answers too few writes");
-            ensure!(!self.writers.iter().all(JoinHandle::is_finished), "no writer goes on");
+            ensure!(Instant::now() < deadline, "the server acknowledged too few writes");
+            ensure!(!self.writers.iter().all(JoinHandle::is_finished), "all writers have stopped");
             crate::pause::pause(POLL).await;
         }
         Ok(())
@@ -87,7 +87,7 @@ impl WriteLoad {
     /// acknowledged revision.
     pub(super) async fn end(self) -> Result<i64> {
         for writer in self.writers {
-            writer.await.context("a writer broke")?;
+            writer.await.context("a writer task failed")?;
         }
         Ok(self.seen.revision.load(Ordering::Acquire))
     }

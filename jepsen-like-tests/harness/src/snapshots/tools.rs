@@ -66,7 +66,7 @@ impl Tools {
     fn util_refused(&self, words: &[&str], with: &str) -> Result<()> {
         let output = output(&self.programs.engram, &[&["util"], words].concat())?;
         let error = String::from_utf8_lossy(&output.stderr).into_owned();
-        ensure!(!output.status.success(), "it was taken");
+        ensure!(!output.status.success(), "the command succeeded");
         ensure!(output.status.code().is_some(), "it crashed: {error}");
         ensure!(error.contains(with) && !error.contains("panicked"), "{error}");
         Ok(())

@@ -101,7 +101,7 @@ async fn create(client: &Client, name: &str, text: &str) -> Result<u64> {
             Ok(answer) => format!("{}: {}", answer.status, String::from_utf8_lossy(&answer.body)),
             Err(error) => format!("{error:#}"),
         };
-        ensure!(Instant::now() < deadline, "{name} was not created; last answer: {seen}");
+        ensure!(Instant::now() < deadline, "{name} was not created; last response: {seen}");
         pause::pause(pause::POLL).await;
     }
 }

@@ -54,8 +54,8 @@ pub async fn run(programs: &Programs, sizes: &BenchSizes) -> Result<()> {
         rows.extend(workloads(programs, sizes, who).await?);
         anyhow::Ok(rows)
     };
-    let real = measure(Api::Real).await.context("the real ones")?;
-    let ours = measure(Api::Ours).await.context("ours")?;
+    let real = measure(Api::Real).await.context("upstream")?;
+    let ours = measure(Api::Ours).await.context("Engram")?;
     println!("| {:<44} | {:>12} | {:>12} | {:>6} |", "", "real", "engram", "ratio");
     for ((name, real, unit), (_, ours, _)) in real.iter().zip(&ours) {
         let [left, right] = [real, ours].map(|value| format!("{value:.1} {unit}"));

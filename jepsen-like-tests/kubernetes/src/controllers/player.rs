@@ -52,7 +52,7 @@ impl<'a> Player<'a> {
         match step {
             ScriptStep::Write { kind, which, write, is_refused } => {
                 match self.write(kind, which, write).await {
-                    Ok(()) if *is_refused => bail!("it was not refused"),
+                    Ok(()) if *is_refused => bail!("the write was not rejected"),
                     Err(error) if *is_refused && error.is::<RefusedWrite>() => Ok(()),
                     other => other,
                 }
@@ -268,5 +268,5 @@ impl<'a> Player<'a> {
 
 /// The Status with which the server rejected a write.
 #[derive(Debug, thiserror::Error)]
-#[error("refused: {}", text(&.0["message"]))]
+#[error("rejected: {}", text(&.0["message"]))]
 struct RefusedWrite(Value);

@@ -196,8 +196,8 @@ impl<'a> Conversation<'a> {
         let (a, b) = tokio::join!(theirs.ask(request), ours.ask(request));
         let described = describe(request);
         let (a, b) = (
-            a.with_context(|| format!("the real one, asked {described}"))?,
-            b.with_context(|| format!("ours, asked {described}"))?,
+            a.with_context(|| format!("kube-apiserver, request {described}"))?,
+            b.with_context(|| format!("Engram, request {described}"))?,
         );
         let step = usize::try_from(self.requests)?;
         let path = request.target.split('?').next().unwrap_or_default();
@@ -257,7 +257,7 @@ impl<'a> Conversation<'a> {
                     break;
                 }
                 if Instant::now() > deadline {
-                    bail!("{target} answers {}, not {status} with {text:?}: {said}", answer.status);
+                    bail!("{target} returns {}, not {status} with {text:?}: {said}", answer.status);
                 }
                 pause::pause(pause::POLL).await;
             }

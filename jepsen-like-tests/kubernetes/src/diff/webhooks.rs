@@ -80,7 +80,7 @@ pub(super) fn act(line: &str) -> Result<Option<WebhookAct>> {
             WebhookAct::Answer((*path).to_owned(), reply)
         }
         ["answer", path, ..] => {
-            let response = line.splitn(3, ' ').nth(2).context("no answer")?;
+            let response = line.splitn(3, ' ').nth(2).context("no response")?;
             let response = Reply::Response(serde_json::from_str(response)?);
             WebhookAct::Answer((*path).to_owned(), response)
         }

@@ -121,7 +121,7 @@ async fn probe(
 }
 
 fn agree((theirs, ours): (Result<Value>, Result<Value>)) -> Result<()> {
-    match &compare(&theirs.context("the real one")?, &ours.context("ours")?)[..] {
+    match &compare(&theirs.context("kube-apiserver")?, &ours.context("Engram")?)[..] {
         [] => Ok(()),
         places => bail!("{} differences: {:?}", places.len(), &places[..places.len().min(8)]),
     }

@@ -67,7 +67,7 @@ pub(super) async fn headers_and_upgrades(client: &Client) -> Result<Value> {
     let bearer = format!("Bearer {TOKEN}");
     let known = [("authorization", &*bearer)];
     let socket = websocket(client, "/apis/new.test/v1/trees/oak/exec", &known).await?;
-    let mut socket = socket.map_err(|code| anyhow!("the upgrade is answered {code}"))?;
+    let mut socket = socket.map_err(|code| anyhow!("the upgrade returned {code}"))?;
     for size in [1, 100_000] {
         let message = Message::binary(vec![7; size]);
         socket.send(message.clone()).await?;
@@ -77,7 +77,7 @@ pub(super) async fn headers_and_upgrades(client: &Client) -> Result<Value> {
     let ignored = websocket(client, "/apis/new.test/v1/trees", &known).await?.err();
     let refused = websocket(client, "/apis/new.test/v1/trees/missing", &known).await?.err();
     let torn = client.ask("GET", "/apis/new.test/v1/torn", &[], Bytes::new()).await;
-    ensure!(!torn.is_ok_and(|answer| answer.status == 200), "a torn answer looks whole");
+    ensure!(!torn.is_ok_and(|answer| answer.status == 200), "an aborted response looks complete");
     Ok(json!({"echo": echo, "ignored": ignored, "refused": refused}))
 }
 

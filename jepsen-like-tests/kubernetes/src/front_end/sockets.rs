@@ -121,7 +121,7 @@ pub(super) async fn end_review(mut socket: TlsSocket) -> Result<Value> {
     drop(socket.write_all(b"{}").await);
     drop(timeout(PATIENCE, socket.read_to_end(&mut answer)).await?);
     let answer = String::from_utf8(answer)?;
-    let (head, body) = answer.split_once("\r\n\r\n").context("no answer")?;
+    let (head, body) = answer.split_once("\r\n\r\n").context("no response")?;
     let body: Value = serde_json::from_str(body).unwrap_or_default();
     Ok(json!({"code": head.split(' ').nth(1), "user": body["status"]["userInfo"]}))
 }

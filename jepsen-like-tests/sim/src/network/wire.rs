@@ -191,11 +191,11 @@ impl Link {
         let is_blocked = self.shared.is_blocked(from, self.to);
         if fate.is_lost || is_cut || is_blocked || self.observer.is_dead() {
             clock::pass(fate.patience).await;
-            return Err(PeerError::Unreachable(format!("m{} does not answer", self.to)));
+            return Err(PeerError::Unreachable(format!("m{} does not respond", self.to)));
         }
         let listening = self.shared.process(self.to);
         let listening = listening
-            .ok_or_else(|| PeerError::Unreachable(format!("m{} does not run", self.to)))?;
+            .ok_or_else(|| PeerError::Unreachable(format!("m{} is not running", self.to)))?;
         Ok((listening.handler, listening.observer))
     }
 
@@ -219,7 +219,7 @@ impl Link {
             biased;
             () = connection.torn() => Err(PeerError::NoAnswer("the connection broke".to_owned())),
             answers = answering => answers.unwrap_or_else(|_| Err(PeerError::NoAnswer(
-                "the call was given up".to_owned(),
+                "the call was canceled".to_owned(),
             ))),
         }?;
         let answers = back.carry(answers, |answer| match answer {
@@ -249,13 +249,13 @@ impl Link {
             () = connection.torn() => return Err(PeerError::NoAnswer("broken".to_owned())),
             answer = answering => answer,
         };
-        let answer = answer.map_err(|_| PeerError::NoAnswer("given up".to_owned()))?;
+        let answer = answer.map_err(|_| PeerError::NoAnswer("canceled".to_owned()))?;
         let answer = stream::iter([answer]).boxed();
         let mut answer = Box::pin(back.carry(answer, |answer| match answer {
             Ok(response) => response.encode_to_vec(),
             Err(error) => error.to_string().into_bytes(),
         }));
-        let lost = || Err(PeerError::NoAnswer("the answer was lost".to_owned()));
+        let lost = || Err(PeerError::NoAnswer("the response was lost".to_owned()));
         answer.next().await.unwrap_or_else(lost)
     }
 }

@@ -208,7 +208,7 @@ mod tests {
 
     /// Returns the resource and the verb that a request resolves to, if any.
     fn shown(method: &Method, path: &str, watch: bool) -> (Option<String>, Option<Verb>) {
-        let path = Path::parse(path).expect("no odd escapes");
+        let path = Path::parse(path).expect("valid escapes");
         let selected = QuerySelection { watch, fields: "" };
         let user = Arc::new(User::anonymous());
         let attributes = Attributes::new(user, method, path, selected, &builtin);
@@ -240,7 +240,7 @@ mod tests {
     /// Formats the action to authorize as `verb group resource subresource namespace name`, or as
     /// `verb path`.
     fn right(method: &Method, path: &str, watch: bool, fields: &str) -> String {
-        let path = Path::parse(path).expect("no odd escapes");
+        let path = Path::parse(path).expect("valid escapes");
         let selected = QuerySelection { watch, fields };
         let user = Arc::new(User::anonymous());
         let asked = Attributes::new(user, method, path, selected, &builtin);

@@ -121,7 +121,7 @@ impl Authenticator {
         let authorization = headers::first(headers, "authorization").map_err(|_| BadCredential)?;
         match bearer_token(authorization) {
             Some(token) => self.token(token, &[]).await.map(|owner| owner.user).map_err(|fault| {
-                tracing::debug!(fault = fault.to_string(), "a token is refused");
+                tracing::debug!(fault = fault.to_string(), "rejected a bearer token");
                 BadCredential
             }),
             None if is_invalid || !self.anonymous => Err(BadCredential),

@@ -320,7 +320,7 @@ mod tests {
 
     #[test]
     fn headers_say_who_is_wanted() {
-        assert_eq!(wanted(&headers(&[])).expect("nobody"), None);
+        assert_eq!(wanted(&headers(&[])).expect("valid"), None);
         let all = [
             ("impersonate-user", "joe"),
             ("impersonate-group", "a"),
@@ -330,7 +330,7 @@ mod tests {
         let user = wanted(&headers(&all)).expect("a user").expect("a user");
         assert_eq!((user.name.as_str(), user.groups.len()), ("joe", 2));
         assert_eq!(user.extra, [("acme.com/team".to_owned(), vec!["x".to_owned()])]);
-        let refusal = wanted(&headers(&all[1..2])).expect_err("it has no name");
+        let refusal = wanted(&headers(&all[1..2])).expect_err("no user name");
         assert_eq!(
             refusal.message,
             "requested &user.DefaultInfo{Name:\"\", UID:\"\", Groups:[]string{\"a\"}, \

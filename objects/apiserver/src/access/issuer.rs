@@ -101,7 +101,7 @@ impl Issuer {
         let signing = match &options.signing_key {
             Some(path) => SigningKey::from_pem(&read(path)?).map_err(|error| wrong(path, error))?,
             None => SigningKey::from_pem(own_key)
-                .map_err(|error| wrong(Path::new("of our own"), error))?,
+                .map_err(|error| wrong(Path::new("(generated)"), error))?,
         };
         let mut keys = Vec::new();
         for path in &options.keys {
@@ -184,7 +184,7 @@ mod tests {
     use super::*;
 
     fn key() -> String {
-        rcgen::KeyPair::generate().expect("made").serialize_pem()
+        rcgen::KeyPair::generate().expect("a key").serialize_pem()
     }
 
     #[test]

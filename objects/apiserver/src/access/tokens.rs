@@ -84,7 +84,7 @@ fn columns(line: &str) -> Vec<String> {
     let mut quoted = false;
     let mut characters = line.trim().chars().peekable();
     while let Some(character) = characters.next() {
-        let column = columns.last_mut().expect("there is always one");
+        let column = columns.last_mut().expect("never empty");
         match character {
             '"' if quoted && characters.peek() == Some(&'"') => {
                 characters.next();

@@ -93,7 +93,7 @@ impl ExtensionServer {
     ) -> Option<Response<Bytes>> {
         let address = self.relay.address(services).await.ok()?;
         let answer = self.get_at(&address, path, accept, etag).await;
-        answer.inspect_err(|error| tracing::debug!(%error, address, path, "not fetched")).ok()
+        answer.inspect_err(|error| tracing::debug!(%error, address, path, "fetch failed")).ok()
     }
 
     async fn get_at(

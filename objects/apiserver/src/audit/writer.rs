@@ -122,7 +122,7 @@ impl AuditQueue {
         // the server log.
         let lost = self.counts.lost.fetch_add(1, Ordering::Relaxed) + 1;
         if lost.is_power_of_two() {
-            tracing::error!(lost, "requests are missing in the audit log: it cannot be written");
+            tracing::error!(lost, "dropped audit events: cannot write the audit log");
         }
     }
 }

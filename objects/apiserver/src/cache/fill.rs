@@ -58,7 +58,7 @@ async fn fill_and_follow(shared: &SharedCache, restores_seen: u64) {
         shared.lacks_key.store(matches!(read, Err(StorageError::Unreadable(_))), Ordering::Relaxed);
         match read {
             Ok((snapshot, revision)) => break shared.fill(snapshot, revision, restores_seen),
-            Err(error) => tracing::warn!(%error, prefix, "the cache could not be filled"),
+            Err(error) => tracing::warn!(%error, prefix, "failed to fill the cache"),
         }
         wait(&mut pause).await;
     }
@@ -123,7 +123,7 @@ async fn follow(shared: &SharedCache) -> FollowError {
         ) {
             return error;
         }
-        tracing::debug!(%error, prefix = shared.shape.prefix, "the watch is opened again");
+        tracing::debug!(%error, prefix = shared.shape.prefix, "reopening the watch");
         is_reconnect = true;
         wait(&mut pause).await;
     }

@@ -205,7 +205,7 @@ mod tests {
         assert_eq!(recent.floor(), Revision(11));
         assert_eq!((recent.after(Revision(10)), recent.after(Revision(11))), (None, Some(6)));
         assert_eq!(recent.take(5, 1).map(|events| events.len()), None);
-        let taken = recent.take(recent.end() - 1, 9).expect("it is here");
+        let taken = recent.take(recent.end() - 1, 9).expect("not evicted");
         assert_eq!(taken[0].object.revision(), Revision(1_000_000));
         assert_eq!(recent.take(recent.end(), 9).map(|events| events.len()), Some(0));
     }

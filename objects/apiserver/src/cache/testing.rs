@@ -42,7 +42,7 @@ pub(super) fn object(place: &str, revision: u64) -> Arc<Object> {
         revision: Revision(revision),
         create_revision: Revision(revision),
     };
-    Object::read(&shape(), &stored).expect("it is well made")
+    Object::read(&shape(), &stored).expect("a valid object")
 }
 
 impl Breakable {
@@ -65,7 +65,7 @@ impl Breakable {
     /// Removes an object.
     pub(super) async fn delete(&self, place: &str) -> Revision {
         let key = format!("/things/{place}");
-        let before = self.memory.get(&key).await.expect("memory").stored.expect("it is there");
+        let before = self.memory.get(&key).await.expect("memory").stored.expect("it exists");
         done(self.memory.delete_if(&key, before.revision).await)
     }
 }
@@ -79,7 +79,7 @@ fn done(written: Result<WriteOutcome, StorageError>) -> Revision {
 
 /// Returns a summary of the watcher's next event, such as `ADDED a/x at 5`.
 pub(super) async fn next_event(watcher: &mut Watcher) -> String {
-    let event = tokio::time::timeout(PATIENCE, watcher.next()).await.expect("told in time");
+    let event = tokio::time::timeout(PATIENCE, watcher.next()).await.expect("an event in time");
     let (kind, object) = match event {
         None => return "END".to_owned(),
         Some(WatchEvent::Added(object)) => ("ADDED", object),

@@ -48,7 +48,7 @@ async fn a_consistent_list_waits_for_a_watch_that_lags() {
     storage.hold(true);
     storage.put("a/x", "web", "n").await;
     let query = ListQuery { resource_version: at(0), ..ListQuery::default() };
-    assert_eq!(list(&cache, query.clone()).await.items.len(), 0, "as old as it likes");
+    assert_eq!(list(&cache, query.clone()).await.items.len(), 0, "a stale list is allowed");
     let (listed, ()) = tokio::join!(list(&cache, ListQuery::default()), async {
         tokio::task::yield_now().await;
         storage.hold(false);
@@ -101,7 +101,7 @@ async fn a_get_is_the_newest_unless_an_older_one_will_do() {
     let second = storage.put("a/x", "web", "n2").await;
     let revision = async |version: Option<&str>| {
         let got = cache.get(Some("a"), "x", version).await.expect("read");
-        got.expect("it is there").revision()
+        got.expect("it exists").revision()
     };
     assert_eq!(revision(None).await, second);
     assert_eq!(revision(Some("")).await, second);
@@ -239,7 +239,7 @@ async fn queries_that_make_no_sense_are_refused_in_kubernetes_words() {
     let number = ListQuery { resource_version: at("abc"), ..ListQuery::default() };
     let words = "invalid resource version: resourceVersion: Invalid value: \"abc\": \
                  strconv.ParseUint: parsing \"abc\": invalid syntax";
-    assert_eq!(cache.list(number).await.expect_err("refused"), bad(words));
+    assert_eq!(cache.list(number).await.expect_err("invalid"), bad(words));
     let page = list(&cache, ListQuery { limit: 1, ..ListQuery::default() }).await;
     let both = ListQuery {
         continue_token: page.continue_token,
@@ -247,11 +247,11 @@ async fn queries_that_make_no_sense_are_refused_in_kubernetes_words() {
         ..ListQuery::default()
     };
     let words = "specifying resource version is not allowed when using continue";
-    assert_eq!(cache.list(both).await.expect_err("refused"), bad(words));
+    assert_eq!(cache.list(both).await.expect_err("invalid"), bad(words));
     let forged = ListQuery { continue_token: Some("*".to_owned()), ..ListQuery::default() };
     let words = "invalid continue token: continue key is not valid: illegal base64 data at input \
                  byte 0";
-    assert_eq!(cache.list(forged).await.expect_err("refused"), bad(words));
+    assert_eq!(cache.list(forged).await.expect_err("invalid"), bad(words));
 }
 
 #[tokio::test]
@@ -336,7 +336,7 @@ async fn a_watch_begins_where_it_was_told_to() {
     assert_eq!(next_event(&mut behind).await, format!("ADDED a/y at {second}"));
     assert_eq!([next_event(&mut behind).await, next_event(&mut behind).await], live);
     assert_eq!([next_event(&mut now).await, next_event(&mut now).await], live);
-    assert_eq!(next_event(&mut future).await, live[1], "{third} was to be left out");
+    assert_eq!(next_event(&mut future).await, live[1], "{third} must be skipped");
 }
 
 #[tokio::test]
@@ -493,7 +493,7 @@ async fn a_watcher_that_does_not_read_is_ended_and_holds_nobody_up() {
     while next_event(&mut slow).await != "END" {
         behind += 1;
     }
-    assert!(behind < 100, "it was told {behind} changes");
+    assert!(behind < 100, "it received {behind} changes");
 }
 
 #[tokio::test]
@@ -517,7 +517,7 @@ async fn a_watch_ends_in_time_with_a_bookmark_before_that() {
     while let Some(event) = short.next().await {
         received.insert(format!("{event:?}"), ());
     }
-    assert_eq!(received.len(), 1, "the state is told even so");
+    assert_eq!(received.len(), 1, "the initial state is still sent");
 }
 
 #[tokio::test]

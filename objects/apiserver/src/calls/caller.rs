@@ -169,7 +169,7 @@ mod tests {
         let to = Destination::service(service, "/x", server.ca.clone());
         let caller = Caller::default();
         for _ in 0..3 {
-            let answer = post(&caller, &to, server.port).await.expect("answered");
+            let answer = post(&caller, &to, server.port).await.expect("a response");
             let text = String::from_utf8_lossy(&answer.body).into_owned();
             assert_eq!((answer.code, text.as_str()), (200, "hook.a.svc:443 /x?timeout=5s"));
         }
@@ -183,7 +183,7 @@ mod tests {
         let other = HttpsServer::start("localhost", |_, _| Reply::Json("{}".to_owned())).await;
         let caller = Caller::default();
         let to = Destination::url(&server.url("/"), other.ca.clone()).expect("a URL");
-        let refused = post(&caller, &to, 0).await.expect_err("signed by somebody else");
+        let refused = post(&caller, &to, 0).await.expect_err("signed by another CA");
         let words = "tls: failed to verify certificate: x509: certificate signed by unknown \
                      authority";
         assert_eq!(refused, CallError::Connection(words.to_owned()));
@@ -200,13 +200,13 @@ mod tests {
         .await;
         let caller = Caller::default();
         let to = |path: &str| Destination::url(&server.url(path), server.ca.clone()).expect("URL");
-        assert_eq!(post(&caller, &to("/moved"), 0).await.expect("answered").code, 307);
+        assert_eq!(post(&caller, &to("/moved"), 0).await.expect("a response").code, 307);
         assert_eq!(server.asked.load(Ordering::SeqCst), 1);
         let refused = post(&caller, &to("/endless"), 0).await.expect_err("too long");
         assert_eq!(refused, CallError::TooLarge(1000));
         let short = CallLimits { timeout: Duration::from_millis(50), ..LIMITS };
         let hangs = caller.post(&to("/hangs"), &FixedEndpoint(0), "", Bytes::new(), short).await;
-        assert_eq!(hangs.expect_err("nobody answers"), CallError::Timeout);
+        assert_eq!(hangs.expect_err("no response"), CallError::Timeout);
     }
 
     #[tokio::test]
@@ -215,7 +215,7 @@ mod tests {
         let (url, port, ca) = (gone.url("/"), gone.port, gone.ca.clone());
         gone.stop().await;
         let to = Destination::url(&url, ca).expect("a URL");
-        let refused = post(&Caller::default(), &to, 0).await.expect_err("nobody is there");
+        let refused = post(&Caller::default(), &to, 0).await.expect_err("the port is closed");
         let words = format!("dial tcp 127.0.0.1:{port}: connect: connection refused");
         assert_eq!(refused, CallError::Connection(words));
     }

@@ -51,7 +51,7 @@ impl Destination {
     pub(crate) fn url(text: &str, ca_bundle: Bytes) -> Result<Self, CallError> {
         let url = Url::parse(text).map_err(|error| CallError::Setup(error.to_string()))?;
         let host = url.host_str().filter(|_| url.scheme() == "https");
-        let host = host.ok_or_else(|| CallError::Setup(format!("{text} is no https URL")))?;
+        let host = host.ok_or_else(|| CallError::Setup(format!("{text} is not an https URL")))?;
         let port = url.port();
         let authority = port.map_or_else(|| host.to_owned(), |port| format!("{host}:{port}"));
         let place = Place::Host(host.to_owned(), port.unwrap_or(HTTPS_PORT));

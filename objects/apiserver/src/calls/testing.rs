@@ -131,5 +131,5 @@ async fn answered(
         Reply::Hang => std::future::pending().await,
     };
     let answer = Response::builder().status(code).header(CONTENT_TYPE, media);
-    Ok(answer.header(LOCATION, "/elsewhere").body(body).expect("a whole answer"))
+    Ok(answer.header(LOCATION, "/elsewhere").body(body).expect("a valid response"))
 }

@@ -116,7 +116,7 @@ impl Cipher {
                 Ok(())
             }
         };
-        done.expect("the store takes no value that is too long for a cipher");
+        done.expect("the store's size limit is far below the cipher's limit");
         out.extend(nonce);
         out.extend(sealed);
     }
@@ -187,7 +187,7 @@ mod tests {
                 }
                 let mut other = Vec::new();
                 cipher.seal(value, "/registry/secrets/a/b", &mut other);
-                assert_ne!(other, sealed, "{cipher:?}: no two writes look alike");
+                assert_ne!(other, sealed, "{cipher:?}: ciphertexts must differ");
             }
         }
         let gcm = Cipher::gcm(&[1; 32]).expect("a key");

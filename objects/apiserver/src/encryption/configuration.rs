@@ -276,7 +276,7 @@ fn providers(
             for key in provider[kind]["keys"].as_array().into_iter().flatten() {
                 let secret = STANDARD.decode(key["secret"].as_str().unwrap_or_default());
                 let cipher = secret.ok().and_then(|secret| cipher_of(kind, &secret));
-                let cipher = cipher.expect("validation looked at the key");
+                let cipher = cipher.expect("the key has been validated");
                 let name = key["name"].as_str().unwrap_or_default();
                 providers.push(Provider::sealing(kind, name, cipher));
             }

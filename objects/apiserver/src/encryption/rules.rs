@@ -236,6 +236,6 @@ mod tests {
         }
         let nothing =
             Rules::default().open(&secrets, &stored, place).now_or_never().expect("no call");
-        assert!(nothing.is_err(), "no rule is no reason to show what is sealed");
+        assert!(nothing.is_err(), "ciphertext must not be returned without a rule");
     }
 }

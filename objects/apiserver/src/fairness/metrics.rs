@@ -125,10 +125,10 @@ impl Fairness {
     /// Returns the Priority and Fairness section of `/metrics`.
     pub(crate) fn metrics(&self) -> Vec<MetricFamily> {
         let limits = [
-            ("nominal_limit_seats", "Seats of a level by its shares."),
-            ("lower_limit_seats", "Seats that a level never lends."),
-            ("upper_limit_seats", "Seats that a level has with all that it may borrow."),
-            ("current_limit_seats", "Seats that a level has now."),
+            ("nominal_limit_seats", "Nominal seats of a priority level."),
+            ("lower_limit_seats", "Seats that a priority level never lends."),
+            ("upper_limit_seats", "Seat limit of a priority level, with borrowing."),
+            ("current_limit_seats", "Current seat limit of a priority level."),
         ];
         let limits =
             limits.map(|(name, help)| Family::gauge(&prefixed(name), help, ["priority_level"]));

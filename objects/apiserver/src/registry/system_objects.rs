@@ -61,7 +61,7 @@ impl<'a> SystemObjects<'a> {
     pub(crate) async fn write_all(&self, writes: Vec<SystemWrite>) -> bool {
         let results = futures::future::join_all(writes.into_iter().map(|it| self.write(it))).await;
         let Some(status) = results.into_iter().find_map(Result::err) else { return true };
-        tracing::debug!(error = status.message, "a system object was not written");
+        tracing::debug!(error = status.message, "failed to write a system object");
         false
     }
 

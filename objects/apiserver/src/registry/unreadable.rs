@@ -71,7 +71,7 @@ impl Registry {
         // The object may be intact, and this server may merely lack its encryption key.
         if stored.decryption_fault().is_some() && !options.ignore_read_errors {
             let why = format!(
-                "the stored object cannot be decrypted; if its key is lost for good, delete it \
+                "the stored object cannot be decrypted; if its key is permanently lost, delete it \
                  with the option {IGNORE_READ_ERRORS}=true"
             );
             return Err(Status::forbidden(row.group(), row.plural(), &target.name, &why));

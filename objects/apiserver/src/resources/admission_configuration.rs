@@ -59,7 +59,7 @@ pub enum InvalidDocument {
     Kind(#[from] UnregisteredKind),
     #[error("strict decoding error: unknown field {}", quoted(.0))]
     UnknownField(String),
-    #[error("{0} must be text: put it in quotes")]
+    #[error("{0} must be a string: quote it")]
     NotText(String),
 }
 
@@ -200,7 +200,7 @@ mod tests {
             ),
             (
                 format!("{HEAD}plugins: [{{name: X, path: yes}}]"),
-                "failed to read plugin config: plugins[0].path must be text: put it in quotes"
+                "failed to read plugin config: plugins[0].path must be a string: quote it"
                     .to_owned(),
             ),
             (

@@ -65,7 +65,7 @@ fn no_row_relies_on_the_shape_of_an_object() {
         places(&whole, "", &mut found);
         for (place, value) in found.iter().flat_map(|place| odd.iter().map(move |it| (place, it))) {
             let mut strange = whole.clone();
-            *strange.pointer_mut(place).expect("it was found there") = value.clone();
+            *strange.pointer_mut(place).expect("the pointer is valid") = value.clone();
             let mut errors = FieldErrors::new();
             let mut new = strange.clone();
             (row.default)(&mut new);

@@ -194,12 +194,12 @@ resource shop.example.com/v1 crontabs crontab CronTab namespaced verbs=get,list 
         let (before, apps_before) = (published(), apps());
         assert_eq!((&before.0, &before.1), (&None, &None));
 
-        let schema = Arc::new(parse_own(CRONTABS).expect("the facts hold to their format"));
+        let schema = Arc::new(parse_own(CRONTABS).expect("the facts are well-formed"));
         registry.add(&schema).expect("the path is free");
         let added = published();
         assert_eq!((added.0, added.1), (Some("ct".into()), Some(true)));
         assert_ne!(added.2, before.2);
-        assert_eq!(apps().bytes.as_ptr(), apps_before.bytes.as_ptr(), "others are not made again");
+        assert_eq!(apps().bytes.as_ptr(), apps_before.bytes.as_ptr(), "other groups are not rebuilt");
 
         registry.remove(&schema);
         assert_eq!(published(), before);

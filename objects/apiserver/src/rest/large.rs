@@ -127,7 +127,7 @@ impl Budget {
 
 async fn acquire(semaphore: &Semaphore, count: usize) -> SemaphorePermit<'_> {
     let count = u32::try_from(count).expect("at most the size of a body");
-    semaphore.acquire_many(count).await.expect("it is never closed")
+    semaphore.acquire_many(count).await.expect("the semaphore is open")
 }
 
 /// Runs a long step while the runtime's other tasks continue on another thread.

@@ -94,24 +94,24 @@ impl ApiMetrics {
     pub(crate) fn new() -> Self {
         let inflight = Family::gauge(
             "apiserver_current_inflight_requests",
-            "Requests under way.",
+            "Requests in flight.",
             ["request_kind"],
         );
         let long_running = Family::gauge(
             "apiserver_longrunning_requests",
-            "Watches and connections into pods under way.",
+            "Open watches and connections to pods.",
             ["verb"],
         );
         ApiMetrics {
             began: Instant::now(),
             requests: Family::counter(
                 "apiserver_request_total",
-                "Requests answered.",
+                "Requests handled.",
                 REQUEST_LABELS,
             ),
             durations: Family::histogram(
                 "apiserver_request_duration_seconds",
-                "Time until the answer's head was ready.",
+                "Time until the response headers were ready.",
                 ["verb"],
                 &BUCKETS_SECONDS,
             ),

@@ -90,7 +90,7 @@ fn scalar(out: &mut String, value: &Value, depth: usize) {
         Value::Object(_) => out.push_str("{}"),
         Value::Array(_) => out.push_str("[]"),
         // Numbers, booleans and null are written as in JSON.
-        other => write!(out, "{other}").expect("a string takes everything"),
+        other => write!(out, "{other}").expect("writing to a string cannot fail"),
     }
 }
 
@@ -102,7 +102,7 @@ fn text(out: &mut String, value: &str, depth: usize) {
         folded(out, value, depth);
     } else if value.chars().any(char::is_control) || reads_as_other(value) {
         // A JSON string is also a valid double-quoted YAML string.
-        write!(out, "{}", Value::from(value)).expect("a string takes everything");
+        write!(out, "{}", Value::from(value)).expect("writing to a string cannot fail");
     } else {
         out.push('\'');
         folded(out, &value.replace('\'', "''"), depth);

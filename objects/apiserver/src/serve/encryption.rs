@@ -19,7 +19,7 @@ pub fn encrypted(
     configuration: EncryptionConfiguration,
 ) -> EncryptedStorage {
     let catalogue = Catalogue::built_in(Schema::builtin(), KINDS);
-    let catalogue = catalogue.expect("the paths of a release differ");
+    let catalogue = catalogue.expect("built-in paths are unique");
     let folders = catalogue.resources().iter().map(|row| StoreFolder {
         folder: row.folder.clone(),
         group: row.stored.0.to_string(),

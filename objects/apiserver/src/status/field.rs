@@ -70,7 +70,7 @@ impl std::fmt::Display for FieldPath {
 
 /// The type of a field error.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
-#[allow(missing_docs, reason = "the words are the documentation")]
+#[allow(missing_docs, reason = "the variant names are self-explanatory")]
 pub enum FieldErrorKind {
     NotFound,
     Required,

@@ -5,7 +5,7 @@ use serde_json::{Value, json};
 use super::{Details, FieldErrors, FieldPath, Status, quoted, success};
 
 fn wire(status: &Status) -> Value {
-    serde_json::from_slice(&status.to_json()).expect("the answer is JSON")
+    serde_json::from_slice(&status.to_json()).expect("the response is JSON")
 }
 
 #[test]

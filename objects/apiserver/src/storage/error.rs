@@ -35,7 +35,7 @@ pub enum StorageError {
     #[error("the revision is in the future")]
     FutureRevision,
     /// The value exceeds the store's size limit.
-    #[error("the store refuses the size: {reason}")]
+    #[error("the store rejected the size: {reason}")]
     TooLarge {
         /// The store's error message.
         reason: String,
@@ -63,7 +63,7 @@ pub enum StorageError {
     #[error("{0}")]
     Conversion(String),
     /// The store rejected the request permanently: a permission is missing, or Engram has a bug.
-    #[error("the store refuses the request: {reason}")]
+    #[error("the store rejected the request: {reason}")]
     Refused {
         /// The store's error message.
         reason: String,

@@ -131,7 +131,7 @@ async fn pages_walk_a_range_at_one_revision(storage: &dyn Storage) {
 
 async fn next_batch(watching: &mut StorageWatch) -> ChangeBatch {
     let next = tokio::time::timeout(PATIENCE, watching.next()).await;
-    next.expect("the watch tells in time").expect("the watch goes on").expect("no error")
+    next.expect("the watch responds in time").expect("the watch goes on").expect("no error")
 }
 
 async fn changes(watching: &mut StorageWatch, count: usize) -> Vec<KeyChange> {
@@ -180,7 +180,7 @@ async fn progress_follows_what_was_delivered(storage: &dyn Storage) {
         // A watch that is still catching up ignores a progress request, so the request is repeated.
         let pause = Duration::from_millis(50);
         let Ok(batch) = tokio::time::timeout(pause, next_batch(&mut watching)).await else {
-            assert!(tokio::time::Instant::now() < end, "no word of the progress");
+            assert!(tokio::time::Instant::now() < end, "no progress report");
             continue;
         };
         seen += batch.changes.iter().filter(|change| change.revision == own).count();
@@ -189,7 +189,7 @@ async fn progress_follows_what_was_delivered(storage: &dyn Storage) {
             _ => {}
         }
     }
-    assert_eq!(seen, 1, "the change is delivered before the word that it was");
+    assert_eq!(seen, 1, "the change is delivered before the progress report");
 }
 
 async fn of_writers_at_one_revision_one_wins(storage: &dyn Storage) {
@@ -245,7 +245,7 @@ async fn compaction_ends_old_reads_and_watches(storage: &dyn Storage) {
     assert!(matches!(again, Err(StorageError::Compacted { .. })), "{again:?}");
 
     let mut watching = storage.watch(WatchFrom { prefix, revision: first }).await.expect("opened");
-    let end = tokio::time::timeout(PATIENCE, watching.next()).await.expect("told in time");
+    let end = tokio::time::timeout(PATIENCE, watching.next()).await.expect("fails in time");
     assert!(matches!(end, Some(Err(StorageError::Compacted { .. }))), "{end:?}");
     assert!(watching.next().await.is_none(), "nothing follows an error");
     let mut watching = storage.watch(WatchFrom { prefix, revision: third }).await.expect("opened");

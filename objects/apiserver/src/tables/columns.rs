@@ -67,7 +67,7 @@ impl Column {
 
 /// The column that names the object.
 pub(crate) const NAME: Column =
-    Column::string("Name", "The object's name, its own among its kind in its namespace.", name)
+    Column::string("Name", "The object's name, unique for its kind in its namespace.", name)
         .named();
 
 /// The column with the time since the object was created.

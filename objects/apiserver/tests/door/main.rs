@@ -218,7 +218,7 @@ async fn bodies_that_cannot_be_read_are_refused() {
         assert_eq!(server.ask("POST", path, &[protobuf], body).await.code, 400, "{body:?}");
     }
     let answer = server.get(path).await;
-    assert_eq!(answer.json()["items"].as_array().map(Vec::len), Some(0), "nothing was made");
+    assert_eq!(answer.json()["items"].as_array().map(Vec::len), Some(0), "nothing was created");
 }
 
 #[tokio::test]
@@ -310,10 +310,10 @@ async fn where_nobody_may_be_unknown_even_health_takes_a_credential() {
 async fn a_client_with_an_older_tls_than_the_least_is_refused() {
     let tls_12: &[_] = &[&rustls::version::TLS12];
     let server = TestServer::new(|_| {}).await;
-    server.connect_by(tls_12, b"h2").await.expect("1.2 is the least by default");
+    server.connect_by(tls_12, b"h2").await.expect("1.2 is the default minimum");
     let limits = TlsLimits::read("VersionTLS13", &[]).expect("valid");
     let server = TestServer::new(|options| options.tls = limits).await;
-    server.connect_by(tls_12, b"h2").await.expect_err("1.3 is the least");
+    server.connect_by(tls_12, b"h2").await.expect_err("1.3 is the minimum");
     server.connect(b"h2").await;
 }
 
@@ -427,7 +427,7 @@ async fn an_early_refusal_over_http2_waits_for_the_body_instead_of_resetting_the
     stream.write_all(&frame(0, 1, 1, b"{}")).await.expect("sent");
     let frames = tokio::time::timeout(PATIENCE, frames_of_stream(&mut stream)).await;
     let kinds: Vec<u8> = frames.expect("answered").iter().map(|(kind, _)| *kind).collect();
-    assert_eq!(kinds, [1, 0], "the headers and the body of the refusal, and no reset");
+    assert_eq!(kinds, [1, 0], "the headers and the body of the rejection, and no reset");
 }
 
 #[tokio::test]

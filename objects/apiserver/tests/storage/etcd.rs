@@ -35,7 +35,7 @@ impl Etcd {
     pub(crate) async fn ready(&self, storage: &dyn Storage) {
         let end = Instant::now() + Duration::from_secs(30);
         while let Err(error) = storage.current_revision().await {
-            assert!(Instant::now() < end, "etcd does not answer: {error}");
+            assert!(Instant::now() < end, "etcd does not respond: {error}");
         }
     }
 

@@ -65,7 +65,7 @@ async fn a_dead_endpoint_is_left_for_the_next_one() {
     let mut watching = storage.watch(from).await.expect("opened");
     let first = watching.next().await.expect("open").expect("told");
     assert_eq!(first.changes[0].key, "/a");
-    assert!(watching.tells_progress(), "this etcd is right about it");
+    assert!(watching.tells_progress(), "this etcd reports progress");
 }
 
 #[tokio::test]
@@ -80,7 +80,7 @@ async fn a_store_that_is_gone_is_told_in_time_and_found_again_when_it_is_back() 
     let mut watching = storage.watch(from).await.expect("opened");
 
     etcd.kill();
-    let end = tokio::time::timeout(PATIENCE, watching.next()).await.expect("told in time");
+    let end = tokio::time::timeout(PATIENCE, watching.next()).await.expect("fails in time");
     assert!(matches!(end, Some(Err(StorageError::Unavailable { .. }))), "{end:?}");
     let began = Instant::now();
     let failed = storage.get("/a").await;

@@ -33,7 +33,7 @@ pub(crate) struct Overload {
 static FUNCTIONS: LazyLock<HashMap<&'static str, Function>> = LazyLock::new(|| {
     let mut functions: HashMap<&'static str, Function> = HashMap::new();
     for line in TABLE.lines() {
-        let (name, overload) = overload(line).expect("the table is ours, and a test reads it all");
+        let (name, overload) = overload(line).expect("the table is built in, and a test parses it");
         let function = functions.entry(name);
         function
             .or_insert_with(|| Function { name, overloads: Vec::new() })

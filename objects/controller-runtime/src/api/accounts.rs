@@ -184,7 +184,7 @@ mod tests {
         let client = Accounts::new(owner, anonymous).client("job-controller");
         let ask = async || {
             let request = Request::get("/version").body(Body::empty()).expect("a request");
-            client.send(request).await.expect("answered");
+            client.send(request).await.expect("a response");
         };
         ask().await;
         tokio::time::advance(Duration::from_secs(749)).await;
@@ -196,6 +196,6 @@ mod tests {
         let made = "POST /api/v1/namespaces/kube-system/serviceaccounts -";
         assert_eq!(*by_owner.lock(), [token, made, token, token, token]);
         let shown = ["t2", "t2", "t3", "t4"].map(|it| format!("GET /version Bearer {it}"));
-        assert_eq!(*by_account.lock(), shown, "a token that was refused is not shown again");
+        assert_eq!(*by_account.lock(), shown, "a rejected token is not sent again");
     }
 }

@@ -45,13 +45,13 @@ pub enum ConnectError {
     #[error("the kubeconfig has lost its CA or its client certificate")]
     Incomplete,
     /// The server address is invalid.
-    #[error("{0:?} is no address of an API server")]
+    #[error("{0:?} is not a valid API server address")]
     Address(String),
     /// Proxies are not supported.
     #[error("the API server cannot be reached through the proxy {0}")]
     Proxy(String),
     /// The client cannot be built from the configuration.
-    #[error("the client cannot be made: {0}")]
+    #[error("cannot create the client: {0}")]
     Client(#[from] Box<kube::Error>),
 }
 

@@ -98,9 +98,9 @@ where
         }
         Err(error) => {
             if error.is_conflict() {
-                tracing::debug!(controller = name, %key, %error, "tried again");
+                tracing::debug!(controller = name, %key, %error, "conflict, requeuing");
             } else {
-                tracing::warn!(controller = name, %key, %error, "failed, tried again");
+                tracing::warn!(controller = name, %key, %error, "sync failed, requeuing");
             }
             queue.retry(key.clone());
         }

@@ -354,7 +354,7 @@ mod tests {
         let start = Instant::now();
         queue.add("a");
         assert_eq!(queue.next().await, "a");
-        assert_eq!(start.elapsed(), Duration::ZERO, "the first look is not delayed");
+        assert_eq!(start.elapsed(), Duration::ZERO, "the first add is not delayed");
         queue.add("a");
         queue.done(&"a");
         queue.add("a");
@@ -362,7 +362,7 @@ mod tests {
         assert_eq!(start.elapsed(), pace);
         queue.done(&"a");
         let more = tokio::time::timeout(Duration::from_secs(9), queue.next()).await;
-        assert!(more.is_err(), "one look for all that came in");
+        assert!(more.is_err(), "the repeated adds are merged");
     }
 
     #[tokio::test(start_paused = true)]

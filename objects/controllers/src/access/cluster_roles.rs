@@ -119,7 +119,7 @@ mod tests {
         ];
         let wanted = ["get", "create", "update", "watch"].map(str::to_owned).to_vec();
         assert_eq!(verbs(&all[4], &all), Some(wanted));
-        assert_eq!(verbs(&all[0], &all), None, "it gathers no others");
+        assert_eq!(verbs(&all[0], &all), None, "it has no aggregation rule");
     }
 
     #[test]

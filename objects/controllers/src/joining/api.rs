@@ -32,7 +32,7 @@ pub enum JoinError {
     #[error("cannot reach the API server: {0}")]
     Unreachable(String),
     /// The server rejected the request with this status code and message.
-    #[error("the API server answers {0}: {1}")]
+    #[error("the API server returned {0}: {1}")]
     Refusal(u16, String),
     /// A token, an address or a kubeconfig is wrong.
     #[error("{0}")]
@@ -200,7 +200,7 @@ impl ClusterApi {
             .body(Body::from(bytes))
             .map_err(|error| JoinError::Input(format!("{path}: {error}")))?;
         let response = tokio::time::timeout(ANSWER_WITHIN, self.0.send(request)).await;
-        let late = |_| JoinError::Unreachable("it does not answer".to_owned());
+        let late = |_| JoinError::Unreachable("the request timed out".to_owned());
         let (head, body) = response.map_err(late)?.map_err(|it| first_cause(&it))?.into_parts();
         let bytes = body.collect_bytes().await.map_err(|it| first_cause(&it))?;
         Ok((head, serde_json::from_slice(&bytes).unwrap_or_default()))

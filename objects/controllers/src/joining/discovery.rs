@@ -39,7 +39,7 @@ pub(super) fn takes_no_nodes() -> JoinError {
 pub(super) fn verified_ca(info: &Value, token: &JoinToken) -> Result<String, JoinError> {
     let (data, id) = (&info["data"], &token.id);
     let refuse = |why: &str| {
-        Err(JoinError::Input(format!("the token {id} {why}; `engram node token` makes a new one")))
+        Err(JoinError::Input(format!("the token {id} {why}; create a new one with `engram node token`")))
     };
     let content = data["kubeconfig"].as_str().unwrap_or_default();
     let Some(signature) = data[format!("jws-kubeconfig-{id}")].as_str() else {
@@ -50,7 +50,7 @@ pub(super) fn verified_ca(info: &Value, token: &JoinToken) -> Result<String, Joi
     }
     let ca_data = ClusterEndpoint::from_kubeconfig(content).ok_or_else(takes_no_nodes)?.ca_data;
     if token.ca_digest.as_ref().is_some_and(|digest| *digest != sha256_hex(ca_data.as_bytes())) {
-        return refuse("was made for a cluster with another CA");
+        return refuse("was created for a cluster with another CA");
     }
     Ok(ca_data)
 }

@@ -112,7 +112,7 @@ impl Migrator {
             return Ok(None);
         };
         if definition.is_some_and(|it| !it.is_stored_as(found.storage_version_hash())) {
-            return Err(Error::Behind(format!("{resource} has not its new storage version yet")));
+            return Err(Error::Behind(format!("{resource} is not using its new storage version yet")));
         }
         self.migrate(&found, migration).await
     }

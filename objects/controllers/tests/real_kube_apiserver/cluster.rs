@@ -23,7 +23,7 @@ impl Cluster {
     pub(crate) fn start(peers: &Path) -> Self {
         let folder = tempfile::tempdir().expect("a temporary folder");
         let ports = programs::free_ports(3).expect("free ports");
-        let [etcd, peer, port] = ports[..] else { unreachable!("as many as were asked for") };
+        let [etcd, peer, port] = ports[..] else { unreachable!("three ports were requested") };
         let path = |name: &str| folder.path().join(name).display().to_string();
         let tokens = format!("{TOKEN},admin,admin,\"system:masters\"\n");
         std::fs::write(path("tokens.csv"), tokens).expect("a file in the folder");
@@ -94,6 +94,6 @@ impl Cluster {
 /// Generates a key for service account tokens with openssl, and returns its path.
 fn rsa_key(path: &str) -> String {
     let made = Command::new("openssl").args(["genrsa", "-out", path]).output();
-    assert!(made.is_ok_and(|output| output.status.success()), "openssl makes a key");
+    assert!(made.is_ok_and(|output| output.status.success()), "openssl generates a key");
     path.to_owned()
 }

@@ -9,7 +9,7 @@ use serde_json::{Value, json};
 use crate::world::{Kind, World};
 
 async fn is_gone<K: Kind>(world: &World, name: &str) -> bool {
-    world.api::<K>().get_opt(name).await.expect("the server answers").is_none()
+    world.api::<K>().get_opt(name).await.expect("the request succeeds").is_none()
 }
 
 fn owned_by(uid: &str, name: &str, block: bool) -> Value {
@@ -27,7 +27,7 @@ pub(crate) async fn a_background_deletion_takes_all_dependents(world: World) {
     world.deploy(2, Value::Null).await;
     world.rolled_out().await;
     let api = world.api::<Deployment>();
-    api.delete("web", &DeleteParams::background()).await.expect("it is there");
+    api.delete("web", &DeleteParams::background()).await.expect("the object exists");
     world
         .until("sets and pods are gone", || async {
             world.replica_sets().await.is_empty() && world.list::<Pod>().await.is_empty()
@@ -42,10 +42,10 @@ pub(crate) async fn a_foreground_deletion_ends_after_its_dependents(world: World
     world.create_object::<ConfigMap>(json!({"metadata": meta})).await;
     config_map(&world, "free", owned_by(&owner, "owner", true)).await;
     let api = world.api::<ConfigMap>();
-    api.delete("owner", &DeleteParams::foreground()).await.expect("it is there");
+    api.delete("owner", &DeleteParams::foreground()).await.expect("the object exists");
     world.until("the free one goes", || is_gone::<ConfigMap>(&world, "free")).await;
     world
-        .until("the held one is asked to go", || async {
+        .until("the held one is terminating", || async {
             world.get::<ConfigMap>("held").await.meta().deletion_timestamp.is_some()
         })
         .await;
@@ -59,7 +59,7 @@ pub(crate) async fn an_orphaning_deletion_leaves_the_dependents(world: World) {
     world.deploy(2, Value::Null).await;
     world.rolled_out().await;
     let api = world.api::<Deployment>();
-    api.delete("web", &DeleteParams::orphan()).await.expect("it is there");
+    api.delete("web", &DeleteParams::orphan()).await.expect("the object exists");
     world.until("the owner goes", || is_gone::<Deployment>(&world, "web")).await;
     let set: ReplicaSet = world.replica_sets().await.remove(0);
     assert!(set.owner_references().is_empty() && set.meta().deletion_timestamp.is_none());
@@ -91,7 +91,7 @@ pub(crate) async fn an_owner_of_another_namespace_does_not_hold(world: World) {
     world.until("it goes", || is_gone::<ConfigMap>(&world, "dependent")).await;
     assert!(!is_gone::<ConfigMap>(&elsewhere, "owner").await);
     world
-        .until("that is told", || async {
+        .until("a warning event", || async {
             let events = world.list::<Event>().await;
             events.iter().any(|e| e.reason.as_deref() == Some("OwnerRefInvalidNamespace"))
         })
@@ -104,7 +104,7 @@ pub(crate) async fn a_cycle_of_owners_is_deleted_in_the_foreground(world: World)
     let patch = json!({"metadata": {"ownerReferences": owned_by(&b, "b", true)}});
     world.patch::<ConfigMap>("a", patch).await;
     let api = world.api::<ConfigMap>();
-    api.delete("a", &DeleteParams::foreground()).await.expect("it is there");
+    api.delete("a", &DeleteParams::foreground()).await.expect("the object exists");
     world
         .until("both go", || async {
             is_gone::<ConfigMap>(&world, "a").await && is_gone::<ConfigMap>(&world, "b").await
@@ -119,9 +119,9 @@ pub(crate) async fn a_deleted_namespace_is_emptied_and_waits_for_finalizers(worl
     world.create_object::<ConfigMap>(json!({"metadata": meta})).await;
     let namespaces = Api::<Namespace>::all(world.client.clone());
     let params = DeleteParams::default();
-    namespaces.delete(&world.namespace, &params).await.expect("it is there");
+    namespaces.delete(&world.namespace, &params).await.expect("the object exists");
     world
-        .until("what holds it up is told", || async {
+        .until("the finalizer is reported", || async {
             let namespace = namespaces.get(&world.namespace).await.expect("it waits");
             let conditions = namespace.status.and_then(|s| s.conditions).unwrap_or_default();
             conditions.iter().any(|c| {
@@ -134,7 +134,7 @@ pub(crate) async fn a_deleted_namespace_is_emptied_and_waits_for_finalizers(worl
     world.patch::<ConfigMap>("held", json!({"metadata": {"finalizers": null}})).await;
     world
         .until("the namespace goes", || async {
-            namespaces.get_opt(&world.namespace).await.expect("the server answers").is_none()
+            namespaces.get_opt(&world.namespace).await.expect("the request succeeds").is_none()
         })
         .await;
 }

@@ -50,7 +50,7 @@ pub(crate) async fn a_job_runs_to_its_number_of_completions(world: World) {
     let done = status(&world, "five").await;
     assert_eq!((done.succeeded, done.active.unwrap_or_default()), (Some(5), 0));
     let pods = world.list::<Pod>().await;
-    assert_eq!(pods.len(), 5, "no pod more than were asked for");
+    assert_eq!(pods.len(), 5, "only the requested pods exist");
     assert!(pods.iter().all(|pod| pod.finalizers().is_empty()), "counted pods can be deleted");
 }
 
@@ -78,11 +78,11 @@ pub(crate) async fn finished_pods_that_are_deleted_are_not_run_again(world: Worl
             .await;
         for pod in world.list::<Pod>().await {
             if controller_runtime::objects::pods::phase(&pod) == "Succeeded" {
-                api.delete(&pod.name_any(), &DeleteParams::default()).await.expect("it is there");
+                api.delete(&pod.name_any(), &DeleteParams::default()).await.expect("the object exists");
                 let name = pod.name_any();
                 world
                     .until("it is gone", || async {
-                        api.get_opt(&name).await.expect("an answer").is_none()
+                        api.get_opt(&name).await.expect("a response").is_none()
                     })
                     .await;
                 deleted += 1;
@@ -109,7 +109,7 @@ pub(crate) async fn a_pod_that_nobody_ends_is_replaced(world: World) {
     world.until("a pod", || async { world.list::<Pod>().await.len() == 1 }).await;
     let first = world.list::<Pod>().await.remove(0).name_any();
     let api = world.api::<Pod>();
-    api.delete(&first, &DeleteParams::default()).await.expect("it is there");
+    api.delete(&first, &DeleteParams::default()).await.expect("the object exists");
     world.until("another", || async { world.active_pods().await.len() == 1 }).await;
     assert_ne!(world.active_pods().await[0].name_any(), first);
     assert_eq!(status(&world, "lost").await.failed, Some(1));
@@ -121,7 +121,7 @@ pub(crate) async fn a_suspension_longer_than_the_deadline_does_not_fail_a_job(wo
     world.until("it runs", || async { status(&world, "later").await.active == Some(1) }).await;
     world.patch::<Job>("later", json!({"spec": {"suspend": true}})).await;
     world
-        .until("its start is taken back", || async {
+        .until("its start time is cleared", || async {
             let job: Job = world.get("later").await;
             condition(&job, "Suspended").is_some()
                 && status(&world, "later").await.start_time.is_none()
@@ -172,10 +172,10 @@ pub(crate) async fn a_deleted_job_and_its_namespace_go_with_all_pods(world: Worl
         ("background", DeleteParams::background()),
         ("orphan", DeleteParams::orphan()),
     ] {
-        api.delete(name, &how).await.expect("it is there");
+        api.delete(name, &how).await.expect("the object exists");
     }
     world
-        .until("the orphans alone are left of them, and held by nobody", || async {
+        .until("only the orphaned pods remain, without finalizers", || async {
             let pods = world.list::<Pod>().await;
             let of = |pod: &Pod| pod.labels().get("job-name").cloned().unwrap_or_default();
             let free = pods.iter().filter(|pod| of(pod) == "orphan" && pod.finalizers().is_empty());
@@ -184,10 +184,10 @@ pub(crate) async fn a_deleted_job_and_its_namespace_go_with_all_pods(world: Worl
         .await;
     let namespaces = Api::<Namespace>::all(world.client.clone());
     let params = DeleteParams::default();
-    namespaces.delete(&world.namespace, &params).await.expect("it is there");
+    namespaces.delete(&world.namespace, &params).await.expect("the object exists");
     world
         .until("the namespace goes", || async {
-            namespaces.get_opt(&world.namespace).await.expect("an answer").is_none()
+            namespaces.get_opt(&world.namespace).await.expect("a response").is_none()
         })
         .await;
 }

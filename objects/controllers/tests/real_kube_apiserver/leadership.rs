@@ -13,7 +13,7 @@ use crate::world::World;
 
 async fn holder(world: &World) -> Option<String> {
     let leases = Api::<Lease>::namespaced(world.client.clone(), "kube-system");
-    let lease = leases.get_opt(LEASE_NAME).await.expect("the server answers")?;
+    let lease = leases.get_opt(LEASE_NAME).await.expect("the request succeeds")?;
     lease.spec?.holder_identity
 }
 
@@ -49,5 +49,5 @@ pub(crate) async fn one_leads_and_the_next_takes_over(world: World) {
     assert_eq!(most.load(Ordering::SeqCst), 1, "never two at a time");
     stop_second.cancel();
     second.await.expect("it ends");
-    assert_eq!(holder(&world).await.as_deref(), Some(""), "it is given back");
+    assert_eq!(holder(&world).await.as_deref(), Some(""), "the lease is released");
 }

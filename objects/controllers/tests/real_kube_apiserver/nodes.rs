@@ -64,7 +64,7 @@ pub(crate) async fn a_pod_that_fits_nowhere_says_why_and_is_placed_when_it_fits(
                 && it.message.as_deref() == Some(why)
         })
     };
-    world.until("the refusal", refused).await;
+    world.until("unschedulable", refused).await;
     let nodes: Api<Node> = Api::all(world.client.clone());
     let patch = Patch::Merge(json!({ "metadata": { "labels": { "room": "yes" } } }));
     nodes.patch("node-2", &PatchParams::default(), &patch).await.expect("labelled");

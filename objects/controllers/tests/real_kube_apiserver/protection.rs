@@ -44,7 +44,7 @@ async fn bound_claim(world: &World) -> String {
 
 async fn is_gone(world: &World, name: &str) -> bool {
     let claims = world.api::<PersistentVolumeClaim>();
-    claims.get_opt(name).await.expect("the server answers").is_none()
+    claims.get_opt(name).await.expect("the request succeeds").is_none()
 }
 
 pub(crate) async fn a_claim_stays_until_the_last_pod_that_uses_it_is_gone(world: World) {
@@ -58,8 +58,8 @@ pub(crate) async fn a_claim_stays_until_the_last_pod_that_uses_it_is_gone(world:
     }
     let (claims, pods) = (world.api::<PersistentVolumeClaim>(), world.api::<Pod>());
     let params = DeleteParams::default();
-    claims.delete("data", &params).await.expect("it is there");
-    pods.delete("one", &params).await.expect("it is there");
+    claims.delete("data", &params).await.expect("the object exists");
+    pods.delete("one", &params).await.expect("the object exists");
     world.until("one pod goes", || async { world.list::<Pod>().await.len() == 1 }).await;
     // Once the controller has restored the finalizer of a later claim, it has also processed the
     // pod deletion.
@@ -72,7 +72,7 @@ pub(crate) async fn a_claim_stays_until_the_last_pod_that_uses_it_is_gone(world:
         })
         .await;
     assert!(!is_gone(&world, "data").await, "the other pod uses it");
-    pods.delete("two", &params).await.expect("it is there");
+    pods.delete("two", &params).await.expect("the object exists");
     world.until("the claim goes", || is_gone(&world, "data")).await;
 }
 
@@ -98,14 +98,14 @@ pub(crate) async fn a_bound_claim_shows_whether_a_pod_uses_it(world: World) {
 pub(crate) async fn a_volume_stays_while_it_is_bound(world: World) {
     let name = bound_claim(&world).await;
     let volumes = Api::<PersistentVolume>::all(world.client.clone());
-    volumes.delete(&name, &DeleteParams::default()).await.expect("it is there");
+    volumes.delete(&name, &DeleteParams::default()).await.expect("the object exists");
     let held = volumes.get(&name).await.expect("it is bound");
     assert_eq!(held.finalizers(), ["kubernetes.io/pv-protection"]);
     let claims = world.api::<PersistentVolumeClaim>();
-    claims.delete("data", &DeleteParams::default()).await.expect("it is there");
+    claims.delete("data", &DeleteParams::default()).await.expect("the object exists");
     world
         .until("the volume goes", || async {
-            volumes.get_opt(&name).await.expect("the server answers").is_none()
+            volumes.get_opt(&name).await.expect("the request succeeds").is_none()
         })
         .await;
 }
@@ -128,13 +128,13 @@ pub(crate) async fn an_attributes_class_stays_while_a_claim_names_it(world: Worl
             data.finalizers() == [CLAIM_FINALIZER]
         })
         .await;
-    classes.delete(&name, &DeleteParams::default()).await.expect("it is there");
+    classes.delete(&name, &DeleteParams::default()).await.expect("the object exists");
     let held = classes.get(&name).await.expect("a claim names it");
     assert_eq!(held.finalizers(), ["kubernetes.io/vac-protection"]);
-    claims.delete("data", &DeleteParams::default()).await.expect("it is there");
+    claims.delete("data", &DeleteParams::default()).await.expect("the object exists");
     world
         .until("the class goes", || async {
-            classes.get_opt(&name).await.expect("the server answers").is_none()
+            classes.get_opt(&name).await.expect("the request succeeds").is_none()
         })
         .await;
 }

@@ -135,7 +135,7 @@ pub(crate) async fn a_lost_pod_is_replaced(world: World) {
     world.deploy(3, Value::Null).await;
     world.rolled_out().await;
     let lost = world.active_pods().await.remove(0).name_any();
-    world.api::<Pod>().delete(&lost, &DeleteParams::default()).await.expect("it is there");
+    world.api::<Pod>().delete(&lost, &DeleteParams::default()).await.expect("the object exists");
     world
         .until("three again, without the lost one", || async {
             let pods = world.active_pods().await;
@@ -192,7 +192,7 @@ pub(crate) async fn a_refused_template_is_told_in_the_conditions(world: World) {
             failure.1 == "FailedCreate" && failure.2.contains("exceeded quota: none")
         })
         .await;
-    api.delete("none", &DeleteParams::default()).await.expect("it is there");
+    api.delete("none", &DeleteParams::default()).await.expect("the object exists");
     world.rolled_out().await;
     let pods = world.api::<Pod>().list(&ListParams::default()).await.expect("a list");
     assert_eq!(pods.items.len(), 2);

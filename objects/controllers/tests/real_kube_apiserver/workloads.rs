@@ -52,13 +52,13 @@ pub(crate) async fn a_service_lists_the_pods_that_serve_it(world: World) {
     assert_eq!(slice.ports.clone().unwrap_or_default()[0].port, Some(8080));
     world
         .until("the older form shows them", || async {
-            let endpoints = world.api::<Endpoints>().get_opt("web").await.expect("an answer");
+            let endpoints = world.api::<Endpoints>().get_opt("web").await.expect("a response");
             let subsets = endpoints.and_then(|e| e.subsets).unwrap_or_default();
             subsets.iter().flat_map(|s| s.addresses.iter().flatten()).count() == 2
         })
         .await;
     let api = world.api::<Service>();
-    api.delete("web", &DeleteParams::default()).await.expect("it is there");
+    api.delete("web", &DeleteParams::default()).await.expect("the object exists");
     world
         .until("they go with the service", || async {
             world.list::<EndpointSlice>().await.is_empty()
@@ -69,14 +69,14 @@ pub(crate) async fn a_service_lists_the_pods_that_serve_it(world: World) {
 
 pub(crate) async fn a_namespace_begins_with_an_account_and_the_authority(world: World) {
     let there = || async {
-        let account = world.api::<ServiceAccount>().get_opt("default").await.expect("an answer");
+        let account = world.api::<ServiceAccount>().get_opt("default").await.expect("a response");
         let authority = world.api::<ConfigMap>().get_opt("kube-root-ca.crt").await;
-        let data = authority.expect("an answer").and_then(|c| c.data).unwrap_or_default();
+        let data = authority.expect("a response").and_then(|c| c.data).unwrap_or_default();
         account.is_some() && data.get("ca.crt").is_some_and(|pem| pem == crate::ROOT_CA)
     };
     world.until("both are there", there).await;
     let delete = DeleteParams::default();
-    world.api::<ServiceAccount>().delete("default", &delete).await.expect("it is there");
+    world.api::<ServiceAccount>().delete("default", &delete).await.expect("the object exists");
     world.patch::<ConfigMap>("kube-root-ca.crt", json!({"data": {"ca.crt": "forged"}})).await;
     world.until("both are back", there).await;
 }

@@ -84,7 +84,7 @@ impl World {
     }
 
     pub(crate) async fn get<K: Kind>(&self, name: &str) -> K {
-        self.api::<K>().get(name).await.expect("it is there")
+        self.api::<K>().get(name).await.expect("the object exists")
     }
 
     pub(crate) async fn list<K: Kind>(&self) -> Vec<K> {

@@ -124,7 +124,7 @@ pub(super) async fn unreserve(writer: &SchedulerWriter, placement: &Placement) {
     for (claim, _) in &placement.devices.claims {
         let name = claim.name_any();
         if let Err(error) = api.patch_status(&name, &PatchParams::default(), &patch).await {
-            tracing::debug!(claim = name, %error, "cannot end a reservation");
+            tracing::debug!(claim = name, %error, "cannot remove a reservation");
         }
     }
 }

@@ -91,13 +91,13 @@ fn json_name(prefix: &str, value: &Value) -> String {
 #[derive(Debug, thiserror::Error)]
 pub enum FieldSetError {
     /// A set is not a JSON object.
-    #[error("fields that are no object")]
+    #[error("fields must be an object")]
     NotAnObject,
     /// A name has no prefix, such as `f:`.
     #[error("missing colon: {0}")]
     MissingPrefix(String),
     /// The keys after `k:` are not a JSON object.
-    #[error("keys that are no object: {0}")]
+    #[error("keys must be an object: {0}")]
     InvalidKeys(String),
     /// The text after `k:` or `v:` is not JSON.
     #[error(transparent)]

@@ -94,7 +94,7 @@ impl TypeReader {
 
     pub(super) fn end(mut self) -> Result<Type, LineError> {
         if !self.inlines.is_empty() {
-            return Err("an inline without its end".to_owned());
+            return Err("an inline has no matching end".to_owned());
         }
         let result = &mut self.result;
         sort_by_tag(&mut result.wire, &result.fields);
@@ -104,7 +104,7 @@ impl TypeReader {
         result.by_json.sort_by(|one, other| json(*one).cmp(json(*other)));
         let names = result.by_json.windows(2);
         if names.into_iter().any(|pair| json(pair[0]) == json(pair[1])) {
-            return Err("two fields of one name".to_owned());
+            return Err("duplicate field name".to_owned());
         }
         result.always =
             (0..count).filter(|index| always(&result.fields[usize::from(*index)])).collect();

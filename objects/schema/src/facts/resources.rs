@@ -8,7 +8,7 @@ use crate::types::{Deprecation, Name, ResourceFacts, Schema, SubresourceFacts};
 pub(super) fn resource(rest: &str, schema: &Schema) -> Result<ResourceFacts, LineError> {
     let words: Vec<&str> = rest.split(' ').collect();
     let [group_version, plural, singular, kind, scope, options @ ..] = words.as_slice() else {
-        return Err("a resource without its five words".to_owned());
+        return Err("a resource line needs at least five words".to_owned());
     };
     let (group, version) = split_group_version(group_version);
     let mut row = ResourceFacts {
@@ -48,7 +48,7 @@ pub(super) fn resource(rest: &str, schema: &Schema) -> Result<ResourceFacts, Lin
 pub(super) fn subresource(rest: &str) -> Result<SubresourceFacts, LineError> {
     let words: Vec<&str> = rest.split(' ').collect();
     let [name, group_version, kind, verbs] = words.as_slice() else {
-        return Err("a subresource without its four words".to_owned());
+        return Err("a subresource line needs four words".to_owned());
     };
     let (group, version) = split_group_version(group_version);
     Ok(SubresourceFacts {

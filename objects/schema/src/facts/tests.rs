@@ -5,7 +5,7 @@ use crate::types::{ListType, Omit, PatchStrategy, Shape, WireMember};
 
 #[test]
 fn the_checked_in_facts_are_read() {
-    let schema = parse(KUBERNETES_1_37).expect("facts that hold to the format");
+    let schema = parse(KUBERNETES_1_37).expect("the facts are well-formed");
     assert_eq!(schema.resources().len(), 72);
     assert!(schema.types().count() > 1200);
 }
@@ -81,7 +81,7 @@ fn every_resource_and_subresource_has_a_type() {
 fn kinds_of_ones_own_have_what_every_object_has() {
     let text = "type shop/v1.Order com.example.shop\nkind shop.example.com/v1 Order\n \
         metadata meta/v1.ObjectMeta 1\n items []string 2 omitempty\n";
-    let schema = parse_own(text).expect("facts that hold to the format");
+    let schema = parse_own(text).expect("the facts are well-formed");
     let order = schema.get(schema.kind("shop.example.com", "v1", "Order").expect("a kind"));
     let Shape::Object(metadata) = order.field("metadata").expect("a field").shape else {
         panic!("{order:?}");

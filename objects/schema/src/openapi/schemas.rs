@@ -279,10 +279,10 @@ pub(crate) fn default_of(field: &Field) -> Option<Value> {
 pub(super) fn describe(name: &str, property: &mut Map<String, Value>) {
     let text = match name {
         "apiVersion" => "APIVersion defines the group and version in which this object is written.",
-        "kind" => "What this object is.",
+        "kind" => "The kind of this object.",
         "metadata" => "Standard object's metadata: its name, labels, owners and more.",
-        "spec" => "What is wanted.",
-        "status" => "What was last seen.",
+        "spec" => "The desired state of the object.",
+        "status" => "The most recently observed state.",
         "items" => "The objects of the list.",
         _ => return,
     };
@@ -291,20 +291,20 @@ pub(super) fn describe(name: &str, property: &mut Map<String, Value>) {
 
 fn describe_metadata(name: &str, property: &mut Map<String, Value>) {
     let text = match name {
-        "annotations" => "Texts for people and tools. Selectors do not see them.",
+        "annotations" => "Metadata for users and tools. Selectors ignore it.",
         "creationTimestamp" => "CreationTimestamp is a timestamp that the server sets once.",
         "deletionGracePeriodSeconds" => "How long a deleted object has to shut down.",
         "deletionTimestamp" => "Set on a deleted object: the end of its grace period.",
         "finalizers" => "A deleted object stays until this list is empty.",
         "generateName" => "Without a name, the server adds random characters to this prefix.",
-        "generation" => "Counts the changes of what is wanted.",
+        "generation" => "Increases when the desired state changes.",
         "labels" => "Keys and values by which selectors find the object.",
         "managedFields" => "Which client set which fields.",
         "name" => "Unique for the kind in its namespace. It cannot change.",
-        "namespace" => "Empty for a kind that belongs to the whole cluster.",
+        "namespace" => "The object's namespace. Empty for cluster-scoped kinds.",
         "ownerReferences" => "The object is deleted when all these owners are gone.",
-        "resourceVersion" => "Changes with each write. An update with an older one is refused.",
-        "uid" => "Tells this object from earlier and later ones with its name.",
+        "resourceVersion" => "Changes with each write. An update with a stale value is rejected.",
+        "uid" => "Distinguishes this object from others that had the same name.",
         _ => return,
     };
     set_description(text, property);

@@ -280,7 +280,7 @@ fn place<'a>(document: &'a mut Value, path: &str) -> Result<(&'a mut Value, Stri
     let mut container = document;
     loop {
         let Some(part) = parts.next() else {
-            return Err(format!("path {} leads nowhere", quoted(path)));
+            return Err(format!("path {} has no segments", quoted(path)));
         };
         if parts.peek().is_none() {
             return Ok((container, part));
@@ -293,7 +293,7 @@ fn place<'a>(document: &'a mut Value, path: &str) -> Result<(&'a mut Value, Stri
             }
             _ => None,
         };
-        container = next.ok_or_else(|| format!("nothing on the way to {path}"))?;
+        container = next.ok_or_else(|| format!("a parent of {path} is missing"))?;
     }
 }
 

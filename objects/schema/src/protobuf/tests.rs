@@ -59,7 +59,7 @@ fn a_list_of_integers_may_be_packed() {
 #[test]
 fn what_is_no_object_is_refused_in_kubernetes_words() {
     let schema = Schema::builtin();
-    let refused = |data: &[u8]| decode(schema, data).expect_err("refused").to_string();
+    let refused = |data: &[u8]| decode(schema, data).expect_err("rejected").to_string();
     assert_eq!(refused(b""), "empty data");
     assert_eq!(refused(b"k8s\0"), "empty body");
     assert_eq!(
@@ -137,7 +137,7 @@ proptest! {
         }
         if let Ok((gvk, value)) = decode(schema, &bytes) {
             let id = schema.kind(&gvk.group, &gvk.version, &gvk.kind).expect("a known kind");
-            let again = encode(schema, id, &value).expect("what was read has a form");
+            let again = encode(schema, id, &value).expect("a decoded value encodes");
             prop_assert_eq!(decode(schema, &again).map(|(_, value)| value), Ok(value));
         }
     }

@@ -328,7 +328,7 @@ mod tests {
         for (format, good, bad) in table {
             let fits = of(format).expect(format);
             assert!(fits(good), "{good} is a {format}");
-            assert!(!fits(bad), "{bad} is no {format}");
+            assert!(!fits(bad), "{bad} is not a {format}");
         }
         assert!(!is_known("string", "nonsense") && !is_known("boolean", "date"));
         assert!(is_known("integer", "int32") && !is_known("integer", "date"));

@@ -60,7 +60,7 @@ impl<'a> SchemaPath<'a> {
             }
             Self::Index(above, index) => {
                 above.write(text);
-                write!(text, "[{index}]").expect("a string takes any text");
+                write!(text, "[{index}]").expect("writing to a string cannot fail");
             }
             Self::Key(above, key) => {
                 above.write(text);

@@ -88,7 +88,7 @@ fn values_are_refused_in_the_real_words() {
         "size": 9, "name": "b", "mode": "x", "parts": ["a", 1], "either": 1, "one": {},
     }});
     let found = texts(&schema.validate("", &changed, Some(&wrong)));
-    assert!(found.is_empty(), "what was wrong before may stay: {found:?}");
+    assert!(found.is_empty(), "unchanged invalid values are allowed: {found:?}");
 }
 
 #[test]

@@ -284,10 +284,10 @@ fn an_empty_list_that_go_always_writes_is_null() {
 fn of_several_errors_that_of_a_parser_comes_first_then_the_first_wrong_type() {
     let value = json!({"spec": {
         "accessModes": [1, true], "resources": {"requests": {"storage": []}}, "volumeName": 5}});
-    let error = normalized("", "PersistentVolumeClaim", value).expect_err("refused");
+    let error = normalized("", "PersistentVolumeClaim", value).expect_err("rejected");
     assert!(error.starts_with("quantities must match"), "{error}");
     let value = json!({"spec": {"accessModes": [1, true], "volumeName": 5}});
-    let error = normalized("", "PersistentVolumeClaim", value).expect_err("refused");
+    let error = normalized("", "PersistentVolumeClaim", value).expect_err("rejected");
     assert!(error.starts_with("json: cannot unmarshal number into Go struct field"), "{error}");
     assert!(error.ends_with("accessModes of type v1.PersistentVolumeAccessMode"), "{error}");
 }

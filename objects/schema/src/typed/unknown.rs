@@ -82,7 +82,7 @@ impl<'value> UnknownFieldSearch<'value> {
             match step {
                 PathStep::Name(name) if path.is_empty() => path.push_str(name),
                 PathStep::Name(name) => path.extend([".", name]),
-                PathStep::Index(index) => write!(path, "[{index}]").expect("a string takes all"),
+                PathStep::Index(index) => write!(path, "[{index}]").expect("cannot fail"),
             }
         }
         self.found_bytes += path.len();

@@ -72,7 +72,7 @@ fn scale(suffix: &str) -> Option<(QuantityForm, i32)> {
         _ => {
             let exponent: i64 = suffix.strip_prefix(['e', 'E'])?.parse().ok()?;
             // Compat: Kubernetes truncates the exponent to 32 bits.
-            #[expect(clippy::cast_possible_truncation, reason = "as Kubernetes cuts it")]
+            #[expect(clippy::cast_possible_truncation, reason = "as in Kubernetes")]
             let exponent = exponent as i32;
             Some((QuantityForm::DecimalExponent, exponent))
         }

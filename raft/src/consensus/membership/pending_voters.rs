@@ -38,9 +38,9 @@ pub(crate) async fn give_votes(core: Arc<Core>) {
         let Some(id) = ready.map(MemberId) else { continue };
         let consensus = Consensus { core: Arc::clone(&core) };
         match consensus.change_members(MemberChange::GiveVote { id }).await {
-            Ok(_) => tracing::info!(member_id = %id, "the new member caught up and votes now"),
+            Ok(_) => tracing::info!(member_id = %id, "the new member caught up and is now a voter"),
             Err(error) => {
-                tracing::debug!(member_id = %id, %error, "the new member has no vote yet")
+                tracing::debug!(member_id = %id, %error, "the new member cannot be promoted yet")
             }
         }
     }

@@ -49,7 +49,7 @@ async fn a_snapshot_reaches_a_member_over_a_narrow_line_and_goes_on_where_it_bro
         let value = noise(LARGE, number);
         leading.propose(put(&format!("large{number}"), value)).await.expect("accepted");
     }
-    eventually("a cut log", || (leading.metrics().cut_index > 3).then_some(())).await;
+    eventually("log purge", || (leading.metrics().cut_index > 3).then_some(())).await;
 
     // Keep writing, so that every new checkpoint would differ from the previous one.
     let writer = leading.clone();
@@ -87,13 +87,13 @@ struct HangingDisk {
 
 impl HangingDisk {
     fn hang(&self, hangs: bool) {
-        *self.hangs.lock().expect("nobody panics with it") = hangs;
+        *self.hangs.lock().expect("the lock is not poisoned") = hangs;
         self.goes_on.notify_all();
     }
 
     fn wait(&self) {
-        let hangs = self.hangs.lock().expect("nobody panics with it");
-        drop(self.goes_on.wait_while(hangs, |hangs| *hangs).expect("nobody panics with it"));
+        let hangs = self.hangs.lock().expect("the lock is not poisoned");
+        drop(self.goes_on.wait_while(hangs, |hangs| *hangs).expect("the lock is not poisoned"));
     }
 
     fn touch(&self) {

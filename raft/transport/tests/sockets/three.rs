@@ -43,9 +43,9 @@ async fn a_peer_that_does_not_run_is_told_from_one_that_does_not_answer() {
         let peer = transport.peer(&address, raft::Lane::Requests);
         async move { peer.hello(proto::peer::HelloRequest { header: None }).await }
     };
-    let answer = hello(&cluster[0].peer_urls).await.expect("the member answers");
+    let answer = hello(&cluster[0].peer_urls).await.expect("the member responds");
     assert_eq!(answer.member_id, consensus.ids().1.0);
-    let nobody = hello(&cluster[1].peer_urls).await.expect_err("nobody answers");
+    let nobody = hello(&cluster[1].peer_urls).await.expect_err("the peer is not running");
     assert!(matches!(nobody, raft::PeerError::Unreachable(_)), "{nobody:?}");
     // A call addressed to a different member than the one that receives it is rejected.
     let address =

@@ -61,7 +61,7 @@ impl Future for DispatchFuture {
         };
         Poll::Ready(Ok(match &mut *self {
             DispatchFuture::Refused(response) => {
-                plain(response.take().expect("polled to its end once"))
+                plain(response.take().expect("not polled after completion"))
             }
             DispatchFuture::Http(answer) => {
                 plain(std::task::ready!(answer.as_mut().poll(context))?)
@@ -74,7 +74,7 @@ impl Future for DispatchFuture {
                     }
                     Poll::Pending => return Poll::Pending,
                 };
-                metered(response, call.take().expect("polled to its end once"), *deadline)
+                metered(response, call.take().expect("not polled after completion"), *deadline)
             }
         }))
     }

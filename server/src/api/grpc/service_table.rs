@@ -54,7 +54,7 @@ macro_rules! reflection {
                 .register_encoded_file_descriptor_set(services::DESCRIPTORS)
                 .register_encoded_file_descriptor_set(tonic_health::pb::FILE_DESCRIPTOR_SET)
                 .$build()
-                .expect("the descriptors were made by the same build");
+                .expect("the descriptors come from the same build");
             Box::new(move |request| service.clone().call(request))
         })
     };

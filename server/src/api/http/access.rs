@@ -192,7 +192,7 @@ pub(super) fn host_name(uri: &Uri, headers: &HeaderMap) -> String {
 
 fn misdirected(host: &str) -> String {
     format!(
-        "\nengram was asked for by a host name that it does not know.\n\n\
+        "\nengram received a request for an unrecognized host name.\n\n\
          Either enable TLS, where every name is allowed, or allow this one:\n\
          \x20 --host-whitelist {host:?}\n\n\
          The check keeps web pages from reaching this member by a name of their own\n\
@@ -262,7 +262,7 @@ mod tests {
         let (hosts, origins) = (vec!["a".into()], vec!["http://b:1".into()]);
         let access = Access { hosts, origins, rejects_foreign: false };
         assert!(access.allows_host("a") && !access.allows_host("b"));
-        assert!(access.allows_host("A"), "names have no case");
+        assert!(access.allows_host("A"), "host names are case-insensitive");
         assert!(Access::default().allows_host("b"));
         let origin = HeaderValue::from_static("http://b:1");
         assert_eq!(access.origin(Some(&origin)), Some(origin));
@@ -270,7 +270,7 @@ mod tests {
         assert_eq!(Access::default().origin(None), Some(HeaderValue::from_static("*")));
         let access = Access { origins: vec!["http://Shop:80".into()], ..Access::default() };
         let origin = HeaderValue::from_static("http://shop");
-        assert_eq!(access.origin(Some(&origin)), Some(origin), "as browsers write it");
+        assert_eq!(access.origin(Some(&origin)), Some(origin), "browsers omit the default port");
     }
 
     #[test]

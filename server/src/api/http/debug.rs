@@ -38,7 +38,7 @@ pub(super) async fn vars(State(member): State<Arc<Member>>) -> Response {
 /// Serves the index page `/debug/pprof/`.
 pub(super) async fn index() -> Response {
     let text = "/debug/pprof/\n\n\
-        cmdline   what the process was started with\n\n\
+        cmdline   the command line of the process\n\n\
         The other pages of Go's profiler have no counterpart here; use perf on the process.\n";
     ([(header::CONTENT_TYPE, "text/plain; charset=utf-8")], text).into_response()
 }

@@ -122,8 +122,8 @@ mod tests {
     async fn connected() -> (BufferedSocket, TcpStream) {
         let listener = TcpListener::bind("127.0.0.1:0").await.expect("a free port");
         let address = listener.local_addr().expect("it is bound");
-        let other = TcpStream::connect(address).await.expect("somebody listens");
-        let (stream, _) = listener.accept().await.expect("somebody dials");
+        let other = TcpStream::connect(address).await.expect("connect succeeds");
+        let (stream, _) = listener.accept().await.expect("accept succeeds");
         (BufferedSocket::new(SocketStream::Tcp(stream), Handle::current()), other)
     }
 
@@ -155,7 +155,7 @@ mod tests {
         }
         assert!(line.outbox.is_some(), "another thread wrote some of it");
         line.shutdown().await.expect("all is written");
-        let read = reading.await.expect("no panic").expect("the line is closed in order");
+        let read = reading.await.expect("no panic").expect("the socket is closed cleanly");
         assert!(read == sent, "{} bytes of {}", read.len(), sent.len());
     }
 
@@ -167,6 +167,6 @@ mod tests {
         let piece = numbers(16_000);
         let failed = async { while line.write_all(&piece).await.is_ok() {} };
         let patience = std::time::Duration::from_secs(30);
-        tokio::time::timeout(patience, failed).await.expect("an error, not silence");
+        tokio::time::timeout(patience, failed).await.expect("the write fails in time");
     }
 }

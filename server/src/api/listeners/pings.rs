@@ -346,9 +346,9 @@ mod tests {
         let (near, mut far) = duplex(4096);
         let mut guarded = GuardedConnection::new(near, Some(Duration::from_secs(5)));
         let ping = [0, 0, 8, PING, 0, 0, 0, 0, 0, 1, 2, 3, 4, 5, 6, 7, 8];
-        far.write_all(&[0; PREFACE_BYTES]).await.expect("room");
+        far.write_all(&[0; PREFACE_BYTES]).await.expect("the write fits");
         for _ in 0..4 {
-            far.write_all(&ping).await.expect("room");
+            far.write_all(&ping).await.expect("the write fits");
         }
         let mut read = vec![0; PREFACE_BYTES + 4 * ping.len()];
         guarded.read_exact(&mut read).await.expect("handed on");
@@ -356,11 +356,11 @@ mod tests {
         ack[4] = 1;
         // Flush half a frame at a time. GOAWAY must wait for the end of the frame.
         for half in [&ack[..5], &ack[5..]] {
-            guarded.write_all(half).await.expect("room");
+            guarded.write_all(half).await.expect("the write fits");
             guarded.flush().await.expect("flushed");
         }
         let mut bytes_read = Vec::new();
-        far.read_to_end(&mut bytes_read).await.expect("the end is told");
+        far.read_to_end(&mut bytes_read).await.expect("the stream ends");
         let farewell = b"\0\0\x16\x07\0\0\0\0\0\0\0\0\0\0\0\0\x0btoo_many_pings";
         assert_eq!(bytes_read, [&ack[..], &farewell[..]].concat());
         guarded.write_all(b"late").await.expect("swallowed");

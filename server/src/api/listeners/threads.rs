@@ -32,7 +32,7 @@ fn give_way() {
     // process.
     #[cfg(target_os = "linux")]
     if let Err(error) = rustix::process::nice(LONG_WORK_NICENESS) {
-        tracing::debug!(%error, "long work runs beside short work");
+        tracing::debug!(%error, "failed to lower the thread priority");
     }
 }
 

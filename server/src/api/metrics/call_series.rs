@@ -24,12 +24,12 @@ pub(super) fn write(calls: &Calls, page: &mut MetricsPage) {
             family.sample("", &labels, count.load(Ordering::Relaxed));
         }
     }
-    let help = "Time until the server had handled an RPC";
+    let help = "Duration of RPCs handled by the server";
     let mut family = page.family("grpc_server_handling_seconds", help, "histogram");
     for call in calls {
         family.histogram(&call.labels(), &call.seconds.snapshot());
     }
-    let help = "Time until a request was answered, by request type";
+    let help = "Duration of requests, by request type";
     let mut family = page.family("etcd_server_request_duration_seconds", help, "histogram");
     for call in calls {
         let Some((kind, [failed, good])) = &call.request else { continue };
@@ -67,7 +67,7 @@ fn write_own(calls: &[Arc<CallCounts>], page: &mut MetricsPage) {
             page.family(own.name, own.help, "histogram").histogram(own.labels, &times.snapshot());
         }
         if call.method.name == "Defragment" {
-            let help = "1 while the files of the state are compacted on request";
+            let help = "1 while a defragmentation is running";
             page.gauge("etcd_disk_defrag_inflight", help, call.under_way().min(1));
         }
     }

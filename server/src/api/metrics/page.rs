@@ -81,7 +81,7 @@ impl Family<'_> {
         if !labels.is_empty() {
             text.push('}');
         }
-        writeln!(text, " {value}").expect("a String takes everything");
+        writeln!(text, " {value}").expect("writing to a String cannot fail");
     }
 
     /// Writes the buckets, the sum and the count of one histogram.

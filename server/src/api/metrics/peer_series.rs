@@ -62,10 +62,10 @@ fn traffic(peers: &[PeerNumbers], page: &mut MetricsPage) {
     let received =
         ("etcd_network_peer_received_bytes_total", "Bytes received from a member", counter);
     each(page, received, "From", peers, |meter| load(&meter.received_bytes));
-    let failed = ("etcd_network_peer_sent_failures_total", "Calls that were lost", counter);
+    let failed = ("etcd_network_peer_sent_failures_total", "Failed calls to a member", counter);
     each(page, failed, "To", peers, |meter| load(&meter.send_failures));
     let name = "etcd_network_peer_round_trip_time_seconds";
-    let help = "Time until a member answered a heartbeat";
+    let help = "Round-trip time of heartbeats to a member";
     each_histogram(page, (name, help), peers, |meter| meter.round_trips.snapshot());
     let unanswered = |meter: &PeerMeter| {
         let answered: u64 = meter.round_trips.snapshot().buckets.iter().map(|(_, n)| n).sum();
@@ -73,23 +73,23 @@ fn traffic(peers: &[PeerNumbers], page: &mut MetricsPage) {
         load(&meter.heartbeats).saturating_sub(answered + 1)
     };
     let lost: u64 = peers.iter().map(|(_, meter)| unanswered(meter)).sum();
-    let help = "Heartbeats without an answer";
+    let help = "Heartbeats without a response";
     page.counter("etcd_server_heartbeat_send_failures_total", help, lost);
 }
 
 fn connections(own: &str, peers: &[PeerNumbers], page: &mut MetricsPage) {
     let known = std::iter::once(own).chain(peers.iter().map(|(id, _)| id.as_str()));
-    let mut family = page.family("etcd_network_known_peers", "Members known", "gauge");
+    let mut family = page.family("etcd_network_known_peers", "Known members", "gauge");
     for remote in known {
         family.sample("", &[("Local", own), ("Remote", remote)], 1);
     }
-    let help = "1 when the newest call to a member was answered";
+    let help = "1 if the latest call to a member got a response";
     let mut family = page.family("etcd_network_active_peers", help, "gauge");
     for (remote, meter) in peers {
         let active = u64::from(meter.active.load(Ordering::Relaxed));
         family.sample("", &[("Local", own), ("Remote", remote)], active);
     }
-    let help = "How often a member stopped answering";
+    let help = "How often a member stopped responding";
     let mut family = page.family("etcd_network_disconnected_peers_total", help, "counter");
     for (remote, meter) in peers {
         let labels = [("Local", own), ("Remote", remote.as_str())];
@@ -99,16 +99,16 @@ fn connections(own: &str, peers: &[PeerNumbers], page: &mut MetricsPage) {
 
 fn snapshots(peers: &[PeerNumbers], page: &mut MetricsPage) {
     let counter = "counter";
-    let sent = ("etcd_network_snapshot_send_success", "Snapshots that a member took", counter);
+    let sent = ("etcd_network_snapshot_send_success", "Snapshots sent to a member", counter);
     each(page, sent, "To", peers, |meter| {
         meter.snapshots.snapshot().buckets.iter().map(|(_, count)| count).sum()
     });
     let failed =
-        ("etcd_network_snapshot_send_failures", "Snapshots that a member did not take", counter);
+        ("etcd_network_snapshot_send_failures", "Snapshots that failed to reach a member", counter);
     each(page, failed, "To", peers, |meter| load(&meter.snapshots_failed));
-    let now = ("etcd_network_snapshot_send_inflights_total", "Snapshots on their way", "gauge");
+    let now = ("etcd_network_snapshot_send_inflights_total", "Snapshots being sent", "gauge");
     each(page, now, "To", peers, |meter| load(&meter.snapshots_under_way));
     let name = "etcd_network_snapshot_send_total_duration_seconds";
-    let help = "Time until a member had taken a snapshot";
+    let help = "Duration of sending a snapshot to a member";
     each_histogram(page, (name, help), peers, |meter| meter.snapshots.snapshot());
 }

@@ -38,11 +38,11 @@ fn raft(member: &Member, page: &mut MetricsPage) {
     let has_leader = u64::from(leadership.leader.is_some());
     page.gauge("etcd_server_has_leader", "1 when a leader is known", has_leader);
     let is_leader = u64::from(leadership.is_leader);
-    page.gauge("etcd_server_is_leader", "1 when this member leads", is_leader);
+    page.gauge("etcd_server_is_leader", "1 if this member is the leader", is_leader);
     let is_learner = u64::from(member.is_learner());
-    page.gauge("etcd_server_is_learner", "1 when this member does not vote", is_learner);
+    page.gauge("etcd_server_is_learner", "1 if this member is a learner", is_learner);
     let changes = load(&metrics.leader_changes);
-    page.counter("etcd_server_leader_changes_seen_total", "Changes of the leader seen", changes);
+    page.counter("etcd_server_leader_changes_seen_total", "Leader changes seen", changes);
     // Compat: etcd has one log entry for each proposal, and an entry here holds many. The count
     // starts at 0, so that `rate` sees a restart as an ordinary reset.
     let batched = load(&member.applied_counts().batched_commands);
@@ -53,9 +53,9 @@ fn raft(member: &Member, page: &mut MetricsPage) {
     page.gauge("etcd_server_proposals_applied_total", help, proposals(raft.applied_index));
     page.gauge("engram_raft_committed_index", "The last committed log entry", raft.committed_index);
     page.gauge("engram_raft_applied_index", "The last applied log entry", raft.applied_index);
-    page.gauge("etcd_server_proposals_pending", "Proposals under way", raft.pending_commands);
+    page.gauge("etcd_server_proposals_pending", "Pending proposals", raft.pending_commands);
     let failed = load(&metrics.proposals_failed);
-    page.counter("etcd_server_proposals_failed_total", "Proposals without an answer", failed);
+    page.counter("etcd_server_proposals_failed_total", "Failed proposals", failed);
     let failed = load(&metrics.read_indexes_failed);
     let help = "Reads that could not be confirmed by the leader";
     page.counter("etcd_server_read_indexes_failed_total", help, failed);
@@ -65,19 +65,19 @@ fn raft(member: &Member, page: &mut MetricsPage) {
     page.gauge("engram_raft_term", "The newest term known", raft.term);
     page.gauge("engram_raft_last_log_index", "The newest log entry", raft.last_log_index);
     page.gauge("engram_raft_flushed_index", "Entries flushed to disk", raft.flushed_index);
-    page.gauge("engram_raft_cut_index", "Entries that the log begins after", raft.cut_index);
+    page.gauge("engram_raft_cut_index", "The index of the last entry removed from the log", raft.cut_index);
     let members = member.consensus().members();
     let pending = members.iter().filter(|member| member.is_pending).count();
-    let help = "Voters without a vote: they have not started, or not caught up";
+    let help = "Voters that cannot vote yet because they have not started or caught up";
     page.gauge("engram_raft_pending_voters", help, pending);
-    page.gauge("engram_raft_pending_bytes", "Bytes of proposals under way", raft.pending_bytes);
-    let help = "How often a peer's state differed at the same position; not zero is corruption";
+    page.gauge("engram_raft_pending_bytes", "Bytes of pending proposals", raft.pending_bytes);
+    let help = "How often a peer's state differed at the same index; nonzero means corruption";
     page.counter("engram_raft_digest_mismatches_total", help, raft.digest_mismatches);
     let commands = raft.applied_commands;
     page.counter("engram_raft_applied_commands_total", "Commands applied", commands);
     page.counter("engram_raft_applied_entries_total", "Entries applied", raft.applied_entries);
     let syncs = HistogramSnapshot::doubling(1_000, &raft.sync_counts, raft.sync_total_ns);
-    let help = "Time of one sync of the Raft log";
+    let help = "Duration of fsync calls on the Raft log";
     page.histogram("etcd_disk_wal_fsync_duration_seconds", help, &syncs);
     applying(&raft, page);
 }
@@ -85,14 +85,14 @@ fn raft(member: &Member, page: &mut MetricsPage) {
 fn applying(raft: &raft::RaftMetrics, page: &mut MetricsPage) {
     let commits =
         HistogramSnapshot::doubling(1_000, &raft.apply.coarse_counts, raft.apply.total_ns);
-    let help = "Time until a round of log entries was in the state: computed and committed";
+    let help = "Duration of applying and committing a batch of log entries";
     page.histogram("etcd_disk_backend_commit_duration_seconds", help, &commits);
     let rounds = HistogramSnapshot::doubling(100, &raft.apply.fine_counts, raft.apply.total_ns);
     let labels = [("op", "Batch"), ("success", "true"), ("version", "v3")];
-    let help = "Time until a round of log entries was applied; they are not applied one by one";
+    let help = "Duration of applying a batch of log entries; they are not applied one by one";
     page.family("etcd_server_apply_duration_seconds", help, "histogram")
         .histogram(&labels, &rounds);
-    let help = "Rounds that took longer than 100 ms to apply";
+    let help = "Batches that took longer than 100 ms to apply";
     page.counter("etcd_server_slow_apply_total", help, raft.apply.slow);
 }
 
@@ -102,28 +102,28 @@ fn versions(member: &Member, page: &mut MetricsPage) {
     };
     let id = format!("{:x}", member.ids().member_id);
     add_info("etcd_server_id", "This member's id", "server_id", &id);
-    add_info("etcd_server_version", "The version spoken", "server_version", ETCD_VERSION);
+    add_info("etcd_server_version", "The etcd API version", "server_version", ETCD_VERSION);
     // Compat: etcd reports the cluster version without the patch number.
     let cluster = CLUSTER_VERSION.rsplit_once('.').map_or(CLUSTER_VERSION, |(minor, _)| minor);
     add_info("etcd_cluster_version", "The cluster version", "cluster_version", cluster);
-    add_info("engram_build_info", "Our own version", "version", ENGRAM_VERSION);
+    add_info("engram_build_info", "The Engram version", "version", ENGRAM_VERSION);
 }
 
 fn storage(member: &Member, page: &mut MetricsPage) {
     let reader = member.reader();
     let sizes = reader.sizes();
     let quota = member.config().quota_backend_bytes;
-    page.gauge("etcd_server_quota_backend_bytes", "The quota of the state", quota);
+    page.gauge("etcd_server_quota_backend_bytes", "The storage quota", quota);
     let help = "Bytes of the state on disk, or in use if that is more";
     page.gauge("etcd_mvcc_db_total_size_in_bytes", help, sizes.total_bytes);
     let help = "Bytes of the revisions that are not compacted, which the quota limits";
     page.gauge("etcd_mvcc_db_total_size_in_use_in_bytes", help, sizes.in_use_bytes);
-    page.gauge("etcd_debugging_mvcc_keys_total", "Keys that exist", reader.key_count());
+    page.gauge("etcd_debugging_mvcc_keys_total", "Number of keys", reader.key_count());
     let revision = reader.revision().0;
     page.gauge("etcd_debugging_mvcc_current_revision", "The current revision", revision);
     let compacted = reader.compacted_revision().0;
     page.gauge("etcd_debugging_mvcc_compact_revision", "The compacted revision", compacted);
-    page.gauge("engram_leases", "Leases that exist", reader.leases().len());
+    page.gauge("engram_leases", "Number of leases", reader.leases().len());
     let help = "The revision of users and roles";
     page.gauge("etcd_debugging_auth_revision", help, reader.auth_revision());
 }
@@ -168,17 +168,17 @@ fn applied(member: &Member, page: &mut MetricsPage) {
     let help = "Unix time at which the last compaction finished";
     page.gauge("etcd_debugging_mvcc_db_compaction_last", help, load(&counts.last_compaction_s));
     let name = "etcd_debugging_mvcc_db_compaction_total_duration_milliseconds";
-    page.histogram(name, "Time of a whole compaction", &counts.compaction_times_ms.snapshot());
+    page.histogram(name, "Duration of a compaction", &counts.compaction_times_ms.snapshot());
     let granted = load(&counts.leases_granted);
     page.counter("etcd_debugging_lease_granted_total", "Leases granted", granted);
     let revoked = load(&counts.leases_revoked);
     page.counter("etcd_debugging_lease_revoked_total", "Leases revoked", revoked);
     let renewed = member.leases().renewed();
-    page.counter("etcd_debugging_lease_renewed_total", "Renewals answered as leader", renewed);
+    page.counter("etcd_debugging_lease_renewed_total", "Renewals handled as leader", renewed);
     let expired = member.leases().expired_total();
-    page.counter("etcd_debugging_server_lease_expired_total", "Leases that ended here", expired);
+    page.counter("etcd_debugging_server_lease_expired_total", "Leases expired as leader", expired);
     let ttls = counts.lease_ttls.snapshot();
-    page.histogram("etcd_debugging_lease_ttl_total", "Times that leases were granted for", &ttls);
+    page.histogram("etcd_debugging_lease_ttl_total", "TTLs of granted leases", &ttls);
 }
 
 fn watchers(member: &Member, page: &mut MetricsPage) {
@@ -187,11 +187,11 @@ fn watchers(member: &Member, page: &mut MetricsPage) {
     page.gauge("etcd_debugging_mvcc_watcher_total", "Watchers", watch.watchers);
     let help = "Watchers that read history because they are behind";
     page.gauge("etcd_debugging_mvcc_slow_watcher_total", help, watch.slow_watchers);
-    let help = "Events that wait to be sent";
+    let help = "Events waiting to be sent";
     page.gauge("etcd_debugging_mvcc_pending_events_total", help, watch.pending_events);
     page.counter("etcd_debugging_mvcc_events_total", "Events sent", watch.events_total);
-    page.gauge("engram_watch_pending_bytes", "Bytes that wait to be sent", watch.pending_bytes);
-    page.counter("engram_watch_overflows_total", "Queues that ran full", watch.overflows_total);
+    page.gauge("engram_watch_pending_bytes", "Bytes waiting to be sent", watch.pending_bytes);
+    page.counter("engram_watch_overflows_total", "Watch queue overflows", watch.overflows_total);
 }
 
 fn health(member: &Member, page: &mut MetricsPage) {
@@ -237,27 +237,27 @@ fn gates(member: &Member, page: &mut MetricsPage) {
 /// status 200.
 fn scrapes(member: &Member, page: &mut MetricsPage) {
     let under_way = load(&member.metrics().scrapes_under_way);
-    let help = "Pages of metrics that are being written";
+    let help = "Scrapes in progress";
     page.gauge("promhttp_metric_handler_requests_in_flight", help, under_way);
-    let help = "Pages of metrics by their HTTP status";
+    let help = "Scrapes by HTTP status code";
     let mut family = page.family("promhttp_metric_handler_requests_total", help, "counter");
     family.sample("", &[("code", "200")], load(&member.metrics().scrapes));
 }
 
 fn process(page: &mut MetricsPage) {
     let Some(process) = ProcessStats::read() else { return };
-    let help = "Most virtual memory";
+    let help = "Maximum virtual memory";
     page.gauge("process_virtual_memory_max_bytes", help, process.virtual_bytes_max);
-    let help = "Bytes received by the system that this process sees";
+    let help = "Bytes received in this process's network namespace";
     page.counter("process_network_receive_bytes_total", help, process.received_bytes);
-    let help = "Bytes sent by the system that this process sees";
+    let help = "Bytes sent in this process's network namespace";
     page.counter("process_network_transmit_bytes_total", help, process.sent_bytes);
     page.counter("process_cpu_seconds_total", "Processor time", process.cpu_seconds);
     page.gauge("process_resident_memory_bytes", "Resident memory", process.resident_bytes);
     page.gauge("process_virtual_memory_bytes", "Virtual memory", process.virtual_bytes);
     page.gauge("process_open_fds", "Open file descriptors", process.open_fds);
-    page.gauge("process_max_fds", "Most open file descriptors", process.max_fds);
-    page.gauge("process_start_time_seconds", "Start, since 1970", process.start_time_s);
+    page.gauge("process_max_fds", "Maximum open file descriptors", process.max_fds);
+    page.gauge("process_start_time_seconds", "Unix time of the start", process.start_time_s);
     page.gauge("os_fd_used", "Open file descriptors", process.open_fds);
-    page.gauge("os_fd_limit", "Most open file descriptors", process.max_fds);
+    page.gauge("os_fd_limit", "Maximum open file descriptors", process.max_fds);
 }

@@ -117,5 +117,5 @@ fn reads_only(request: &TxnRequest) -> bool {
 /// Returns the status for a response whose type does not match the request. This is a bug in the
 /// server, never the client's fault.
 pub(crate) fn mismatched() -> Status {
-    Status::internal("the answer does not belong to the request")
+    Status::internal("the response does not match the request")
 }

@@ -62,7 +62,7 @@ pub(crate) async fn stream(
             && !sender.is_closed()
         {
             tracing::warn!(%error, "failed to create a snapshot");
-            let error = Status::internal(format!("cannot make a snapshot: {error}"));
+            let error = Status::internal(format!("cannot create a snapshot: {error}"));
             drop(sender.blocking_send(Err(error)));
         }
     });

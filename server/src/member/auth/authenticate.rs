@@ -95,7 +95,7 @@ impl Member {
         let applied = self.propose_as(&CallerIdentity::default(), request, 0).await?;
         match applied.response {
             Response::Auth(AuthEffect::Token { token, .. }) => Ok(token),
-            _ => Err(ServeError::Unknown("the answer does not belong to the request")),
+            _ => Err(ServeError::Unknown("the response does not match the request")),
         }
     }
 }

@@ -422,7 +422,7 @@ mod tests {
         assert_eq!(deadlines.may_renew(LeaseId(1), at(5)), Renewal::Checkpointing);
         deadlines.checkpoints_decided(3, &[LeaseId(1)]);
         assert_eq!(deadlines.checkpointed(LeaseId(1)), (1, true), "a renewal clears it");
-        assert_eq!(deadlines.all_checkpoints(at(10)).len(), 2, "the second one is over");
+        assert_eq!(deadlines.all_checkpoints(at(10)).len(), 2, "lease 2 has expired");
     }
 
     #[test]

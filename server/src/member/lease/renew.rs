@@ -238,7 +238,7 @@ async fn respond(member: &Member, question: Option<Question>) -> Result<Answered
             let answer = member.leases().time_to_live_here(member, &request).await?;
             Ok(Answered::LeaseTimeToLive(answer))
         }
-        _ => Ok(refusal(Reason::Unspecified, "this question is not known here")),
+        _ => Ok(refusal(Reason::Unspecified, "unknown type of forwarded request")),
     }
 }
 

@@ -77,13 +77,13 @@ impl Database {
 
     fn read(&self, family: usize, key: &[u8]) -> BenchResult<usize> {
         let row = self.db.get_pinned_cf(self.family(family), key)?;
-        Ok(row.ok_or("a row that must be there is not")?.len())
+        Ok(row.ok_or("an expected row is missing")?.len())
     }
 
     fn read_many<K: AsRef<[u8]>>(&self, family: usize, keys: &[K]) -> BenchResult<Vec<Vec<u8>>> {
         let rows = self.db.batched_multi_get_cf(self.family(family), keys, false);
         rows.into_iter()
-            .map(|row| Ok(row?.ok_or("a row that must be there is not")?.to_vec()))
+            .map(|row| Ok(row?.ok_or("an expected row is missing")?.to_vec()))
             .collect()
     }
 
@@ -257,7 +257,7 @@ impl Layout for Versions {
         for (key, at) in &page {
             let wanted = version_key(key, *at);
             loop {
-                let (key, value) = rows.next().ok_or("a row that must be there is not")??;
+                let (key, value) = rows.next().ok_or("an expected row is missing")??;
                 if *key == *wanted {
                     bytes += value.len();
                     break;
@@ -346,7 +346,7 @@ impl Layout for Current {
         for put in puts {
             if let Some(before) = put.before {
                 let old = self.0.db.get_pinned_cf(self.0.family(0), &put.key)?;
-                let old = old.ok_or("a row that must be there is not")?;
+                let old = old.ok_or("an expected row is missing")?;
                 batch.put_cf(self.0.family(1), version_key(&put.key, before), old);
             }
             batch.put_cf(self.0.family(0), &put.key, &put.encoded);
@@ -389,7 +389,7 @@ impl Layout for Current {
                     Some(value) => visit(&row_key(*at), &value),
                     None => {
                         let value = self.0.db.get_pinned_cf(self.0.family(0), key)?;
-                        visit(&row_key(*at), &value.ok_or("a row that must be there is not")?);
+                        visit(&row_key(*at), &value.ok_or("an expected row is missing")?);
                     }
                 }
             }

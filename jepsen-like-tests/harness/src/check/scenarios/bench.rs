@@ -72,7 +72,7 @@ impl ScenarioBench {
         let transaction = TxnRequest { success: puts.collect(), ..TxnRequest::default() };
         let invoked_ns = self.now_ns();
         let answer = KvClient::new(self.line()?).txn(transaction).await?.into_inner();
-        let revision = answer.header.context("an answer without a header")?.revision;
+        let revision = answer.header.context("a response without a header")?.revision;
         let returned_ns = Some(self.now_ns());
         self.operations.extend(numbers.map(|number| Operation {
             client: 0,

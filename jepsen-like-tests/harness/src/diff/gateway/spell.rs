@@ -204,9 +204,9 @@ mod tests {
             let put = PutRequest { key: "a".into(), lease, ..PutRequest::default() };
             let call = DiffCall::new("etcdserverpb.KV/Put", &put);
             let input = call::method(call.rpc).expect("it is an RPC").input();
-            let put = call::decoded(input, &call.request).expect("it is one");
+            let put = call::decoded(input, &call.request).expect("a valid request");
             for _ in 0..400 {
-                let spelled = speller.request(call.rpc, &put).expect("it is spelled");
+                let spelled = speller.request(call.rpc, &put).expect("encoding succeeds");
                 let (_, body) = spelled.expect("it has a path");
                 let read: serde_json::Value = serde_json::from_str(&body).expect("it is JSON");
                 assert!(read.is_object());

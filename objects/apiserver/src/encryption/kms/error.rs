@@ -23,7 +23,7 @@ pub(in crate::encryption) enum KmsError {
     Version(String),
     #[error("got unexpected healthz status: {0}")]
     Unhealthy(String),
-    #[error("the plugin encrypts with another key than its status names")]
+    #[error("the plugin's key ID differs from the one in its status")]
     OtherKey,
     #[error("the KMS provider {provider} has no valid key: {health}")]
     NoKey { provider: String, health: String },

@@ -106,7 +106,7 @@ async fn a_pod_learns_the_zone_of_its_node_and_does_not_outgrow_it() {
     let node = json!({"metadata": {"name": "n", "labels": labels}});
     api.create("nodes", node).await.expect("created");
     let has = json!({"status": {"allocatable": {"cpu": "2", "memory": "1Gi"}}});
-    api.merge("nodes n status", has).await.expect("it says what it has");
+    api.merge("nodes n status", has).await.expect("status patched");
     // A consistent list waits until the cache has the node.
     api.names("nodes", ListOptions::default()).await.expect("a list");
     let mut object = pod("p");
@@ -124,8 +124,8 @@ async fn a_pod_learns_the_zone_of_its_node_and_does_not_outgrow_it() {
             json!({"spec": {"containers": [container]}}),
         )
     };
-    sized("2").await.expect("the node has as much");
-    let refused = sized("3").await.expect_err("the node has less");
+    sized("2").await.expect("fits on the node");
+    let refused = sized("3").await.expect_err("too large for the node");
     assert!(refused.has_cause("NodeCapacity"), "{refused:?}");
     let words = "node didn't have enough allocatable resources: cpu, requested: 3000, allocatable: \
                  2000";
@@ -135,7 +135,7 @@ async fn a_pod_learns_the_zone_of_its_node_and_does_not_outgrow_it() {
 #[tokio::test]
 async fn trust_in_a_signer_is_told_by_those_who_may_vouch_for_it() {
     let mut api = Api::new().await;
-    let key = rcgen::KeyPair::generate().expect("made");
+    let key = rcgen::KeyPair::generate().expect("a key");
     let mut params = rcgen::CertificateParams::new(Vec::new()).expect("no names");
     params.is_ca = rcgen::IsCa::Ca(rcgen::BasicConstraints::Unconstrained);
     let certificate = params.self_signed(&key).expect("signed").pem();

@@ -16,7 +16,7 @@ fn asked(f: impl FnOnce(&mut DeleteOptions)) -> DeleteOptions {
 async fn a_deletion_reports_the_uid_or_the_object_as_the_row_says() {
     let api = Api::new().await;
     let made = api.create("configmaps", named("a")).await.expect("it is created");
-    let report = api.delete("configmaps a", DeleteOptions::default()).await.expect("it goes");
+    let report = api.delete("configmaps a", DeleteOptions::default()).await.expect("deleted");
     let details = json!({"name": "a", "kind": "configmaps", "uid": made["metadata"]["uid"]});
     assert_eq!(
         report,
@@ -25,7 +25,7 @@ async fn a_deletion_reports_the_uid_or_the_object_as_the_row_says() {
     );
     assert_eq!(message(api.get("configmaps a").await).0, 404);
     api.create("serviceaccounts", named("s")).await.expect("it is created");
-    let last = api.delete("serviceaccounts s", DeleteOptions::default()).await.expect("it goes");
+    let last = api.delete("serviceaccounts s", DeleteOptions::default()).await.expect("deleted");
     assert_eq!(last["kind"], "ServiceAccount");
     let refused = api.delete("configmaps nope", DeleteOptions::default()).await;
     assert_eq!(message(refused), (404, "configmaps \"nope\" not found".to_owned()));
@@ -55,7 +55,7 @@ async fn preconditions_that_do_not_hold_delete_nothing() {
         o.preconditions.uid = Some(uid.to_owned());
         o.preconditions.resource_version = Some(revision(&made).to_string());
     });
-    assert_eq!(api.delete("configmaps a", options).await.expect("it goes")["status"], "Success");
+    assert_eq!(api.delete("configmaps a", options).await.expect("deleted")["status"], "Success");
 }
 
 #[tokio::test]
@@ -74,7 +74,7 @@ async fn an_object_with_finalizers_stays_until_the_last_is_removed() {
     assert_eq!(message(refused), (409, words.to_owned()));
 
     let patch = json!({"metadata": {"finalizers": ["x.y/2"], "deletionTimestamp": null}});
-    let patched = api.merge("configmaps a", patch).await.expect("one less");
+    let patched = api.merge("configmaps a", patch).await.expect("patched");
     assert_eq!(patched["metadata"]["deletionTimestamp"], marked["metadata"]["deletionTimestamp"]);
     let refused =
         api.merge("configmaps a", json!({"metadata": {"finalizers": ["x.y/2", "x.y/3"]}})).await;
@@ -99,13 +99,13 @@ async fn propagation_sets_the_finalizers_of_the_garbage_collector() {
     ];
     for (options, expected) in cases {
         api.create("configmaps", named("a")).await.expect("it is created");
-        let answer = api.delete("configmaps a", options).await.expect("an answer");
+        let answer = api.delete("configmaps a", options).await.expect("a response");
         match expected {
             None => assert_eq!(answer["status"], "Success"),
             Some(finalizer) => {
                 assert_eq!(answer["metadata"]["finalizers"], json!([finalizer]));
                 let patch = json!({"metadata": {"finalizers": null}});
-                api.merge("configmaps a", patch).await.expect("it goes");
+                api.merge("configmaps a", patch).await.expect("deleted");
             }
         }
     }
@@ -139,7 +139,7 @@ async fn a_pod_on_a_node_waits_for_it_and_its_grace_only_gets_shorter() {
     assert_eq!(shorter["metadata"]["deletionTimestamp"], "2027-01-15T08:00:05Z");
     assert_eq!(shorter["metadata"]["generation"], 2);
     let last = api.delete("pods p", asked(|o| o.grace_period_seconds = Some(0))).await;
-    assert_eq!(last.expect("it goes")["metadata"]["deletionGracePeriodSeconds"], 0);
+    assert_eq!(last.expect("deleted")["metadata"]["deletionGracePeriodSeconds"], 0);
     assert_eq!(message(api.get("pods p").await).0, 404);
 }
 
@@ -171,13 +171,13 @@ async fn a_forced_deletion_succeeds_if_the_kubelet_removes_the_marked_pod_first(
 async fn a_pod_without_a_node_or_at_its_end_goes_at_once() {
     let api = Api::new().await;
     api.create("pods", pod("free")).await.expect("it is created");
-    let gone = api.delete("pods free", DeleteOptions::default()).await.expect("it goes");
+    let gone = api.delete("pods free", DeleteOptions::default()).await.expect("deleted");
     assert_eq!(gone["kind"], "Pod");
     assert_eq!(message(api.get("pods free").await).0, 404);
     scheduled(&api, "done").await;
     let done = json!({"status": {"phase": "Succeeded"}});
     api.merge("pods done status", done).await.expect("it is done");
-    api.delete("pods done", DeleteOptions::default()).await.expect("it goes");
+    api.delete("pods done", DeleteOptions::default()).await.expect("deleted");
     assert_eq!(message(api.get("pods done").await).0, 404);
     scheduled(&api, "soon").await;
     let negative = asked(|o| o.grace_period_seconds = Some(-7));
@@ -196,7 +196,7 @@ async fn a_collection_is_deleted_by_its_selector() {
     let list = ListOptions { label_selector: "l=1".to_owned(), ..ListOptions::default() };
     let options = DeleteOptions::default();
     let answer = api.registry.delete_collection(&api.context, &target, &options, &list).await;
-    assert_eq!(answer.expect("they go").items.len(), 2);
+    assert_eq!(answer.expect("deleted").items.len(), 2);
     assert_eq!(api.names("configmaps", ListOptions::default()).await.expect("a list"), ["b"]);
 }
 
@@ -210,7 +210,7 @@ async fn a_namespace_ends_in_two_phases() {
     let made = api.create("namespaces", named("t")).await.expect("it is created");
     assert_eq!(made["spec"]["finalizers"], json!(["kubernetes"]));
     assert_eq!(made["status"]["phase"], "Active");
-    let ending = api.delete("namespaces t", DeleteOptions::default()).await.expect("it ends");
+    let ending = api.delete("namespaces t", DeleteOptions::default()).await.expect("terminating");
     assert_eq!(ending["status"]["phase"], "Terminating");
     let again = api.delete("namespaces t", DeleteOptions::default()).await.expect("still there");
     assert_eq!(again, ending);

@@ -9,7 +9,7 @@ use crate::serve::bootstrap::endpoints::{announce, withdraw};
 use crate::storage::Storage as _;
 
 async fn ips(api: &Api) -> Vec<String> {
-    let endpoints = api.get("endpoints kubernetes").await.expect("they are there");
+    let endpoints = api.get("endpoints kubernetes").await.expect("the endpoints exist");
     let addresses = endpoints["subsets"][0]["addresses"].as_array().cloned().unwrap_or_default();
     addresses.iter().map(|it| it["ip"].as_str().unwrap_or_default().to_owned()).collect()
 }
@@ -41,7 +41,7 @@ async fn the_endpoints_name_every_server_that_said_lately_that_it_lives() {
 
     withdraw(&api.registry, own, 6443).await.expect("withdrawn");
     assert_eq!(ips(&api).await, Vec::<String>::new());
-    let slice = api.get("discovery.k8s.io/endpointslices kubernetes").await.expect("it is there");
+    let slice = api.get("discovery.k8s.io/endpointslices kubernetes").await.expect("the object exists");
     assert_eq!(slice["endpoints"].as_array().map_or(0, Vec::len), 0);
     announce(&api.registry, own, 6443).await.expect("announced");
     assert_eq!(ips(&api).await, ["192.0.2.7"]);

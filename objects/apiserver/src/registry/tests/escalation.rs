@@ -41,7 +41,7 @@ async fn with_ann() -> Api {
 async fn a_role_gives_no_more_than_its_maker_has() {
     let api = with_ann().await;
     let path = format!("{RBAC}/roles");
-    api.create(&path, role("fewer", "pods", &["get"])).await.expect("ann has it");
+    api.create(&path, role("fewer", "pods", &["get"])).await.expect("ann has the permission");
     let refusal = api.create(&path, role("more", "pods", &["get", "delete", "watch"])).await;
     let refusal = refusal.expect_err("ann may not delete");
     assert_eq!(refusal.code, 403);
@@ -60,10 +60,10 @@ async fn a_role_gives_no_more_than_its_maker_has() {
 async fn a_binding_gives_no_more_than_its_maker_has() {
     let api = with_ann().await;
     let path = format!("{RBAC}/rolebindings");
-    api.create(&path, binding("Role", "pods", "joe")).await.expect("ann has it");
+    api.create(&path, binding("Role", "pods", "joe")).await.expect("ann has the permission");
     for (kind, role) in [("Role", "secrets"), ("ClusterRole", "nodes")] {
         let refusal = api.create(&path, binding(kind, role, "joe")).await;
-        let refusal = refusal.expect_err("ann does not have it");
+        let refusal = refusal.expect_err("ann lacks the permission");
         assert!(refusal.message.contains("not currently held"), "{}", refusal.message);
     }
     let refusal = api.create(&path, binding("Role", "nothing", "joe")).await;
@@ -101,5 +101,5 @@ async fn an_update_that_makes_an_object_needs_the_right_to_create_it() {
     assert_eq!((refusal.code, refusal.message.as_str()), (403, why));
     // An update of an existing object needs no further check, because the HTTP handler has already
     // authorized it.
-    api.update(&one, there).await.expect("it is there");
+    api.update(&one, there).await.expect("the lease exists");
 }

@@ -45,7 +45,7 @@ async fn limits_count_for_a_resized_pod_and_not_for_its_other_updates() {
     api.merge("limitranges limits", most).await.expect("it is changed");
     api.names("limitranges", ListOptions::default()).await.expect("a list");
     let label = json!({"metadata": {"labels": {"a": "b"}}});
-    api.merge("pods a", label).await.expect("a pod that is there can be labelled");
+    api.merge("pods a", label).await.expect("an existing pod can be labelled");
     let resources = json!({"limits": {"cpu": "600m"}, "requests": {"cpu": "600m"}});
     let resize = json!({"spec": {"containers": [{"name": "c", "resources": resources}]}});
     let (code, words) = message(api.patch("pods a resize", PatchKind::Strategic, resize).await);

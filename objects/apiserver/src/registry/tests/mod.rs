@@ -85,7 +85,7 @@ impl Api {
             plugins: crate::resources::admission::plugins(&[], &Default::default()),
             ..RegistryOptions::default()
         };
-        let registry = Registry::of(schema, KINDS, storage, options).expect("the range is one");
+        let registry = Registry::of(schema, KINDS, storage, options).expect("the CIDR is valid");
         let mut api = Self { registry, clock, context: RequestContext::default() };
         api.ask_as(User::named("tester", MASTERS));
         api
@@ -114,9 +114,9 @@ impl Api {
             [plural] => ("", "v1", *plural),
             [group, plural] => (*group, "v1", *plural),
             [group, version, plural] => (*group, *version, *plural),
-            _ => panic!("{path} is no path of a row"),
+            _ => panic!("{path} is not a resource path"),
         };
-        self.registry.resource(group, version, plural).expect("the row is served").clone()
+        self.registry.resource(group, version, plural).expect("the resource is served").clone()
     }
 
     /// Parses `resource name` or `resource name subresource` into a target in the namespace
@@ -200,7 +200,7 @@ impl Api {
 }
 
 fn read(answer: &VerbAnswer) -> Value {
-    serde_json::from_slice(answer.body.bytes()).expect("the answer is JSON")
+    serde_json::from_slice(answer.body.bytes()).expect("the response is JSON")
 }
 
 fn named(name: &str) -> Value {
@@ -224,10 +224,10 @@ fn service(name: &str, kind: &str) -> Value {
 }
 
 fn revision(object: &Value) -> u64 {
-    object["metadata"]["resourceVersion"].as_str().expect("a text").parse().expect("a number")
+    object["metadata"]["resourceVersion"].as_str().expect("a string").parse().expect("a number")
 }
 
 fn message(result: Result<Value, Status>) -> (u16, String) {
-    let status = result.expect_err("the request is refused");
+    let status = result.expect_err("the request is rejected");
     (status.code, status.message)
 }

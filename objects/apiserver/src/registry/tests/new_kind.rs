@@ -15,7 +15,7 @@ const LEASE_CANDIDATES: &str = "resource coordination.k8s.io/v1beta1 leasecandid
 
 fn with_one_more_kind() -> Arc<Schema> {
     let text = format!("{KUBERNETES_1_37}{LEASE_CANDIDATES}");
-    Arc::new(parse(&text).expect("the facts hold to their format"))
+    Arc::new(parse(&text).expect("the schema text is valid"))
 }
 
 #[tokio::test]
@@ -30,7 +30,7 @@ async fn a_kind_that_is_only_facts_is_served_whole() {
     });
     let created = api.create(path, candidate).await.expect("created");
     assert_eq!(created["kind"], "LeaseCandidate");
-    assert_eq!(created["spec"].get("unknown"), None, "what the type does not have is dropped");
+    assert_eq!(created["spec"].get("unknown"), None, "unknown fields are dropped");
 
     let one = format!("{path} a");
     let patched = api.merge(&one, json!({ "spec": { "leaseName": "m" } })).await.expect("patched");
@@ -66,7 +66,7 @@ sub status party.example.com/v1 Event verbs=get,patch,update
 const PATH: &str = "party.example.com/v1/events";
 
 fn own_events() -> Arc<Schema> {
-    Arc::new(parse_own(OWN_EVENTS).expect("the facts hold to their format"))
+    Arc::new(parse_own(OWN_EVENTS).expect("the schema text is valid"))
 }
 
 #[tokio::test]
@@ -76,7 +76,7 @@ async fn a_kind_comes_and_goes_while_others_are_served() {
     assert!(served("") && !served("party.example.com"));
     let schema = own_events();
     api.registry.add(&schema).expect("the path is free");
-    let taken = api.registry.add(&own_events()).expect_err("now it is not");
+    let taken = api.registry.add(&own_events()).expect_err("the path is taken");
     assert_eq!(taken.to_string(), "party.example.com/v1/events is served already");
 
     let party = json!({"metadata": {"name": "a"}, "guests": ["ann"], "unknown": 1});
@@ -88,15 +88,15 @@ async fn a_kind_comes_and_goes_while_others_are_served() {
     let patched = api.merge(&format!("{one} status"), seated).await.expect("patched");
     assert_eq!(patched["status"]["seated"], 1);
     let of_others = api.names("events", ListOptions::default()).await.expect("listed");
-    assert!(of_others.is_empty(), "built-in events have a folder of their own: {of_others:?}");
+    assert!(of_others.is_empty(), "built-in events have their own key prefix: {of_others:?}");
 
     let target = api.target(PATH);
     let options = ListOptions::default();
     let watching = api.registry.watch(&api.context, &target, &options).await;
-    let mut watching = watching.expect("a watch of what is served");
-    assert!(watching.next().await.is_some(), "the object that is there");
+    let mut watching = watching.expect("the watch starts");
+    assert!(watching.next().await.is_some(), "the existing object");
     api.registry.remove(&schema);
-    assert!(!served("party.example.com") && served(""), "it alone is gone");
+    assert!(!served("party.example.com") && served(""), "only this kind is gone");
     let end = async { while watching.next().await.is_some() {} };
     tokio::time::timeout(Duration::from_secs(30), end).await.expect("the watch ends");
 

@@ -4,7 +4,7 @@ use super::*;
 
 /// Tries to create an invalid object, and returns each cause of the rejection as `field: message`.
 async fn refused(api: &Api, path: &str, object: Value) -> Vec<String> {
-    let status = api.create(path, object).await.expect_err("it is refused");
+    let status = api.create(path, object).await.expect_err("it is rejected");
     let details = status.details.expect("it has details");
     let said = details.causes.iter().map(|cause| format!("{}: {}", cause.field, cause.message));
     said.collect()
@@ -157,7 +157,7 @@ async fn what_a_node_declares_is_checked_in_updates_of_its_status() {
     api.create("nodes", named("n")).await.expect("a node");
     let declared = |features: Value| json!({"status": {"declaredFeatures": features}});
     let changed = api.merge("nodes n status", declared(json!(["B", "A"]))).await;
-    let message = changed.expect_err("it is refused").message;
+    let message = changed.expect_err("it is rejected").message;
     assert!(message.contains("status.declaredFeatures[1]: Invalid value: \"A\""), "{message}");
     api.merge("nodes n status", declared(json!(["A", "B"]))).await.expect("they are in order");
 }
@@ -169,5 +169,5 @@ async fn a_finalizer_without_a_domain_is_one_of_kubernetes_own_but_for_some_kind
     let words = "metadata.finalizers[0]: Invalid value: \"mine\": name is neither a standard";
     check(&api, "rbac.authorization.k8s.io/clusterroles", object.clone(), &[words]).await;
     let hooks = "admissionregistration.k8s.io/validatingwebhookconfigurations";
-    api.create(hooks, object).await.expect("webhooks may have any");
+    api.create(hooks, object).await.expect("any finalizer is allowed");
 }

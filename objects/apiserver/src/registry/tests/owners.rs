@@ -42,7 +42,7 @@ fn owners(object: &Value) -> Vec<(String, String, Value)> {
 async fn a_write_that_only_repeats_what_is_there_is_none_whenever_it_comes() {
     let api = Api::new().await;
     let created = api.apply("configmaps a", "one", false, cm(json!({"a": "1"}))).await;
-    let created = created.expect("what is not there is created");
+    let created = created.expect("apply creates the object");
     api.pass(5);
     let again = api.apply("configmaps a", "one", false, cm(json!({"a": "1"}))).await;
     assert_eq!(again.expect("nothing conflicts"), created);
@@ -65,7 +65,7 @@ async fn an_object_of_an_earlier_release_has_owners_only_once_it_is_applied() {
     storage.create("/configmaps/default/a", bytes, None).await.expect("the key is free");
     let api = Api::on(storage, 1);
     api.create("namespaces", named("default")).await.expect("the namespace is created");
-    let read = api.get("configmaps a").await.expect("it opens");
+    let read = api.get("configmaps a").await.expect("it is readable");
     assert_eq!(read["data"], json!({"a": "1"}));
     let updated = api.merge("configmaps a", json!({"data": {"b": "1"}})).await.expect("valid");
     assert_eq!(owners(&updated), []);
@@ -82,12 +82,12 @@ async fn an_object_of_an_earlier_release_has_owners_only_once_it_is_applied() {
 async fn a_conflict_changes_nothing_and_force_takes_the_field() {
     let api = Api::new().await;
     let one = api.apply("configmaps a", "one", false, cm(json!({"a": "1", "b": "1"}))).await;
-    let one = one.expect("what is not there is created");
+    let one = one.expect("apply creates the object");
     let refused = api.apply("configmaps a", "two", false, cm(json!({"a": "2"}))).await;
     let refused = refused.expect_err("the field is owned");
     assert_eq!((refused.code, refused.has_cause("FieldManagerConflict")), (409, true));
     assert_eq!(refused.message, "Apply failed with 1 conflict: conflict with \"one\": .data.a");
-    assert_eq!(api.get("configmaps a").await.expect("it is there"), one);
+    assert_eq!(api.get("configmaps a").await.expect("the object exists"), one);
     let taken = api.apply("configmaps a", "two", true, cm(json!({"a": "2"}))).await;
     let taken = taken.expect("it is forced");
     assert_eq!(taken["data"], json!({"a": "2", "b": "1"}));

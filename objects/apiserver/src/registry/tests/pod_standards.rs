@@ -83,7 +83,7 @@ async fn a_template_of_such_pods_gets_a_warning() {
         assert_eq!(warnings, [&violation[..]], "{path}");
     }
     let scaled = api.merge("apps/deployments a scale", json!({"spec": {"replicas": 2}})).await;
-    scaled.expect("its size is another matter");
+    scaled.expect("scaling is not checked");
 }
 
 #[tokio::test]

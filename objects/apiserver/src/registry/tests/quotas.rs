@@ -36,7 +36,7 @@ async fn quota(api: &Api, name: &str, hard: Value) {
 }
 
 async fn used(api: &Api, name: &str) -> Value {
-    api.get(&format!("{QUOTAS} {name}")).await.expect("it is there")["status"]["used"].take()
+    api.get(&format!("{QUOTAS} {name}")).await.expect("the quota exists")["status"]["used"].take()
 }
 
 fn with_cpu(name: &str, cpu: &str) -> Value {
@@ -97,7 +97,7 @@ async fn writes_that_wait_together_are_charged_by_one_write_of_the_quota() {
 async fn what_a_failed_write_was_charged_is_given_back() {
     let api = limited(json!({"count/configmaps": "5"})).await;
     api.create("configmaps", named("a")).await.expect("it is created");
-    api.create("configmaps", named("a")).await.expect_err("it is there");
+    api.create("configmaps", named("a")).await.expect_err("it already exists");
     assert_eq!(used(&api, "q").await, json!({"count/configmaps": "1"}));
     // A write that one quota allows and another rejects is charged to neither.
     quota(&api, "a-wide-one", json!({"configmaps": "5"})).await;
@@ -106,7 +106,7 @@ async fn what_a_failed_write_was_charged_is_given_back() {
     assert!(words.contains("exceeded quota: z-full-one, requested: configmaps=1"), "{words}");
     assert_eq!(used(&api, "a-wide-one").await, json!({"configmaps": "0"}));
     let options = WriteOptions { dry_run: true, ..WriteOptions::default() };
-    api.delete(&format!("{QUOTAS} z-full-one"), DeleteOptions::default()).await.expect("it goes");
+    api.delete(&format!("{QUOTAS} z-full-one"), DeleteOptions::default()).await.expect("it is deleted");
     api.names(QUOTAS, ListOptions::default()).await.expect("a list");
     api.create_with("configmaps", named("b"), options).await.expect("it could be created");
     assert_eq!(used(&api, "a-wide-one").await, json!({"configmaps": "0"}));
@@ -116,7 +116,7 @@ async fn what_a_failed_write_was_charged_is_given_back() {
 async fn an_update_is_charged_for_what_it_adds() {
     let api = limited(json!({"services": "1", "services.loadbalancers": "0"})).await;
     api.create("services", service("web", "ClusterIP")).await.expect("it is created");
-    api.merge("services web", json!({"metadata": {"labels": {"a": "b"}}})).await.expect("no more");
+    api.merge("services web", json!({"metadata": {"labels": {"a": "b"}}})).await.expect("no added usage");
     let balanced = json!({"spec": {"type": "LoadBalancer"}});
     let (code, words) = message(api.merge("services web", balanced).await);
     assert_eq!(code, 403, "{words}");

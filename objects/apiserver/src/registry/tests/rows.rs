@@ -99,7 +99,7 @@ fn options_are_refused_in_the_words_of_the_real_one() {
         ),
     ];
     for (outcome, words) in cases {
-        assert_eq!(outcome.expect_err("it is refused").message, words);
+        assert_eq!(outcome.expect_err("it is rejected").message, words);
     }
     assert!(create("dryRun=All&unknown=1").is_ok());
     assert!(list("limit=-1&watch=0").is_ok());

@@ -26,7 +26,7 @@ where
     }
     let mut answers = Vec::new();
     for task in tasks {
-        answers.push(task.await.expect("the task ends").expect("the request is answered"));
+        answers.push(task.await.expect("the task ends").expect("the request succeeds"));
     }
     answers
 }
@@ -74,7 +74,7 @@ async fn patches_from_everywhere_lose_nothing() {
         task.await.expect("the task ends").expect("the patch is done");
     }
     for api in &apis {
-        let object = api.get("configmaps a").await.expect("it is there");
+        let object = api.get("configmaps a").await.expect("the object exists");
         assert_eq!(object["data"].as_object().expect("a map").len(), 60);
     }
 }
@@ -114,7 +114,7 @@ async fn a_write_on_one_is_read_and_overwritten_on_another() {
         object["data"] = json!({"x": "z"});
         let put = apis[0].update(&path, object).await.expect("the revision is the newest");
         assert!(revision(&put) > revision(&patched));
-        apis[1].delete(&path, DeleteOptions::default()).await.expect("it goes");
+        apis[1].delete(&path, DeleteOptions::default()).await.expect("it is deleted");
         assert_eq!(message(apis[2].get(&path).await).0, 404);
         assert_eq!(message(apis[0].merge(&path, json!({})).await).0, 404);
     }

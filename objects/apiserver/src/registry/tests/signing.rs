@@ -10,7 +10,7 @@ const REQUESTS: &str = "certificates.k8s.io/certificatesigningrequests";
 
 /// Returns a CertificateSigningRequest for a client certificate for joe.
 fn request() -> Value {
-    let key = rcgen::KeyPair::generate().expect("made");
+    let key = rcgen::KeyPair::generate().expect("generated");
     let params = rcgen::CertificateParams::new(Vec::new()).expect("no names");
     let asked = params.serialize_request(&key).expect("signed").pem().expect("a text");
     json!({"metadata": {"name": "joe"}, "spec": {
@@ -23,11 +23,11 @@ fn request() -> Value {
 #[tokio::test]
 async fn who_approves_needs_a_right_to_the_signer() {
     let mut api = Api::new().await;
-    let mut made = api.create(REQUESTS, request()).await.expect("everybody may ask");
+    let mut made = api.create(REQUESTS, request()).await.expect("the CSR is created");
     made["status"] = json!({"conditions": [{"type": "Approved", "status": "True", "reason": "x"}]});
     let approval = format!("{REQUESTS} joe approval");
     api.ask_as(User::named("ann", "staff"));
-    let refusal = api.update(&approval, made.clone()).await.expect_err("ann has no right to it");
+    let refusal = api.update(&approval, made.clone()).await.expect_err("ann may not approve");
     assert_eq!(
         (refusal.code, &refusal.message[..]),
         (
@@ -47,6 +47,6 @@ async fn who_approves_needs_a_right_to_the_signer() {
         {"type": "Failed", "status": "True", "reason": "x"},
     ]}});
     let refusal = api.merge(&format!("{REQUESTS} joe status"), failed).await;
-    let refusal = refusal.expect_err("ann signs nothing");
+    let refusal = refusal.expect_err("ann may not sign");
     assert!(refusal.message.contains("not permitted to sign requests"), "{}", refusal.message);
 }

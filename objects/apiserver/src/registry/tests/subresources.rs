@@ -18,7 +18,7 @@ async fn a_scale_is_read_and_written() {
     let wanted = json!({"metadata": {"name": "web"}, "spec": {"replicas": 5}});
     let scaled = api.update("apps/deployments web scale", wanted).await.expect("it is scaled");
     assert_eq!(scaled["spec"]["replicas"], 5);
-    let whole = api.get("apps/deployments web").await.expect("it is there");
+    let whole = api.get("apps/deployments web").await.expect("the object exists");
     assert_eq!(
         (&whole["spec"]["replicas"], &whole["metadata"]["generation"]),
         (&json!(5), &json!(2))
@@ -38,7 +38,7 @@ async fn a_pod_is_bound_once() {
     let binding = json!({"metadata": {"name": "p"}, "target": {"kind": "Node", "name": "n"}});
     let bound = api.create("pods p binding", binding.clone()).await.expect("it is bound");
     assert_eq!((&bound["status"], &bound["code"]), (&json!("Success"), &json!(201)));
-    let there = api.get("pods p").await.expect("it is there");
+    let there = api.get("pods p").await.expect("the object exists");
     assert_eq!(there["spec"]["nodeName"], "n");
     assert_eq!(there["metadata"]["generation"], 1);
     let condition = &there["status"]["conditions"][0];
@@ -76,7 +76,7 @@ async fn an_eviction_asks_the_budget() {
     api.merge("pods p status", ready).await.expect("it runs");
 
     let eviction = named("p");
-    let refused = api.create("pods p eviction", eviction.clone()).await.expect_err("not now");
+    let refused = api.create("pods p eviction", eviction.clone()).await.expect_err("the budget forbids it");
     assert_eq!(refused.code, 429);
     assert!(refused.has_cause("DisruptionBudget"));
     assert_eq!(
@@ -88,7 +88,7 @@ async fn an_eviction_asks_the_budget() {
     api.merge(path, status(1)).await.expect("a status");
     api.create("pods p eviction", eviction).await.expect("it is evicted");
     assert!(crate::registry::object::is_deleting(&api.get("pods p").await.expect("there")));
-    let counted = api.get("policy/poddisruptionbudgets b").await.expect("it is there");
+    let counted = api.get("policy/poddisruptionbudgets b").await.expect("the object exists");
     assert_eq!(counted["status"]["disruptionsAllowed"], 0);
     assert!(counted["status"]["disruptedPods"]["p"].is_string());
 }
@@ -121,7 +121,7 @@ async fn a_pod_that_is_not_ready_goes_while_its_budget_is_met() {
     ];
     for (conditions, words) in table {
         api.merge(path, status(0, conditions)).await.expect("a status");
-        let refused = api.create("pods p eviction", named("p")).await.expect_err("not now");
+        let refused = api.create("pods p eviction", named("p")).await.expect_err("the budget forbids it");
         let causes = refused.details.expect("details").causes;
         assert_eq!((refused.code, causes[0].message.as_str()), (429, words));
     }
@@ -130,8 +130,8 @@ async fn a_pod_that_is_not_ready_goes_while_its_budget_is_met() {
         "deleteOptions": {"preconditions": {"uid": "another"}}});
     assert_eq!(message(api.create("pods p eviction", elsewhere).await).0, 409);
     api.create("pods p eviction", named("p")).await.expect("it is evicted");
-    let counted = api.get("policy/poddisruptionbudgets b").await.expect("it is there");
-    assert_eq!(counted["status"]["disruptedPods"], Value::Null, "it did not count before either");
+    let counted = api.get("policy/poddisruptionbudgets b").await.expect("the object exists");
+    assert_eq!(counted["status"]["disruptedPods"], Value::Null, "an unready pod is not counted");
 }
 
 #[tokio::test]
@@ -157,7 +157,7 @@ async fn a_service_gets_an_address_and_gives_it_back() {
 
     let kept = api.update("services a", service("a", "ClusterIP")).await.expect("an update");
     assert_eq!(kept["spec"]["clusterIP"], json!(address));
-    api.delete("services a", DeleteOptions::default()).await.expect("it goes");
+    api.delete("services a", DeleteOptions::default()).await.expect("it is deleted");
     assert_eq!(message(api.get(&path).await).0, 404);
 }
 
@@ -234,7 +234,7 @@ async fn an_address_without_a_service_is_freed_at_the_third_pass() {
     let mut unused = crate::resources::UnusedAddresses::default();
     for _ in 0..3 {
         assert_eq!(api.names(addresses, ListOptions::default()).await.expect("listed").len(), 3);
-        unused.pass(&api.registry).await.expect("the store answers");
+        unused.pass(&api.registry).await.expect("the pass succeeds");
     }
     let left = api.names(addresses, ListOptions::default()).await.expect("listed");
     assert!(left.len() == 2 && !left.iter().any(|name| name == "192.0.2.1"), "{left:?}");
@@ -261,7 +261,7 @@ async fn a_node_port_without_a_service_is_freed_after_three_passes_without_a_cha
             api.create("services", with_port("kept", 30_002)).await.expect("it is created");
         }
         api.create("services", with_port("new", 30_001)).await.expect_err("the port is taken");
-        unused.pass(&api.registry).await.expect("the store answers");
+        unused.pass(&api.registry).await.expect("the pass succeeds");
     }
     api.create("services", with_port("new", 30_001)).await.expect("the port is free");
     api.create("services", with_port("other", 30_002)).await.expect_err("a Service has the port");

@@ -13,10 +13,10 @@ async fn a_write_whose_answer_was_lost_is_told_as_what_it_was() {
 
     next(LostWrite::Done);
     let made = api.create("configmaps", named("a")).await.expect("it was created");
-    assert_eq!(api.get("configmaps a").await.expect("it is there"), made);
+    assert_eq!(api.get("configmaps a").await.expect("the object exists"), made);
     next(LostWrite::NotDone);
-    let refused = api.create("configmaps", named("b")).await.expect_err("it is not there");
-    assert_eq!((refused.code, refused.details), (500, None), "no time to try again");
+    let refused = api.create("configmaps", named("b")).await.expect_err("it was not created");
+    assert_eq!((refused.code, refused.details), (500, None), "no retry delay is given");
 
     let list = json!([{"op": "add", "path": "/metadata/finalizers", "value": ["a.b/c"]}]);
     next(LostWrite::Done);
@@ -25,7 +25,7 @@ async fn a_write_whose_answer_was_lost_is_told_as_what_it_was() {
     let more = json!([{"op": "add", "path": "/metadata/finalizers/-", "value": "d.e/f"}]);
     next(LostWrite::NotDone);
     assert_eq!(message(api.patch("configmaps a", PatchKind::Json, more).await).0, 500);
-    let there = api.get("configmaps a").await.expect("it is there");
+    let there = api.get("configmaps a").await.expect("the object exists");
     assert_eq!(there["metadata"]["finalizers"], json!(["a.b/c"]));
 
     let freed = json!({"metadata": {"finalizers": null}});
@@ -33,7 +33,7 @@ async fn a_write_whose_answer_was_lost_is_told_as_what_it_was() {
     next(LostWrite::NotDone);
     assert_eq!(message(api.delete("configmaps a", DeleteOptions::default()).await).0, 500);
     next(LostWrite::Done);
-    let gone = api.delete("configmaps a", DeleteOptions::default()).await.expect("it went");
+    let gone = api.delete("configmaps a", DeleteOptions::default()).await.expect("it was deleted");
     assert_eq!(gone["details"]["uid"], made["metadata"]["uid"]);
 }
 

@@ -17,7 +17,7 @@ async fn a_new_object_has_its_system_metadata_and_is_read_back_as_answered() {
     let uid = made["metadata"]["uid"].as_str().expect("a uid");
     assert_eq!((uid.len(), &uid[14..15]), (36, "4"));
     assert_eq!(made["data"]["k"], "v");
-    assert_eq!(api.get("configmaps a").await.expect("it is there"), made);
+    assert_eq!(api.get("configmaps a").await.expect("the object exists"), made);
 }
 
 #[tokio::test]
@@ -71,13 +71,13 @@ async fn nothing_is_created_in_a_namespace_that_is_absent_or_ending() {
     assert_eq!((refused.code, refused.message.as_str()), (404, "namespaces \"nope\" not found"));
 
     api.create("namespaces", named("term")).await.expect("it is created");
-    let ending = api.delete("namespaces term", DeleteOptions::default()).await.expect("it ends");
+    let ending = api.delete("namespaces term", DeleteOptions::default()).await.expect("it terminates");
     assert_eq!(ending["status"]["phase"], "Terminating");
     assert_eq!(ending["spec"]["finalizers"], json!(["kubernetes"]));
     target.namespace = "term".to_owned();
     let input = api.input(&target, named("a3"));
     let refused = api.registry.create(&api.context, &target, input, &options).await;
-    let refused = refused.expect_err("the namespace ends");
+    let refused = refused.expect_err("it is terminating");
     assert_eq!(
         refused.message,
         "configmaps \"a3\" is forbidden: unable to create new content in namespace term because \
@@ -165,7 +165,7 @@ async fn updates_are_refused_in_the_words_of_the_real_one() {
 #[tokio::test]
 async fn some_kinds_are_created_by_an_update() {
     let api = Api::new().await;
-    let made = api.update("coordination.k8s.io/leases l", named("l")).await.expect("it is made");
+    let made = api.update("coordination.k8s.io/leases l", named("l")).await.expect("it is created");
     assert!(!made["metadata"]["uid"].as_str().expect("a uid").is_empty());
     let refused = api.update("apps/deployments d", deployment("d")).await;
     assert_eq!(message(refused), (404, "deployments.apps \"d\" not found".to_owned()));
@@ -209,7 +209,7 @@ async fn a_dry_run_answers_and_stores_nothing() {
     let api = Api::new().await;
     let options = CreateOptions { dry_run: true, ..CreateOptions::default() };
     let object = json!({"metadata": {"generateName": "x-"}});
-    let made = api.create_with("configmaps", object, options.clone()).await.expect("an answer");
+    let made = api.create_with("configmaps", object, options.clone()).await.expect("a response");
     assert_eq!(made["metadata"]["name"].as_str().expect("a name").len(), 7);
     assert_eq!(made["metadata"]["resourceVersion"], Value::Null);
     assert!(api.names("configmaps", ListOptions::default()).await.expect("a list").is_empty());
@@ -217,7 +217,7 @@ async fn a_dry_run_answers_and_stores_nothing() {
     let refused = api.create_with("configmaps", named("a"), options).await;
     assert_eq!(message(refused), (409, "configmaps \"a\" already exists".to_owned()));
     let gone = DeleteOptions { dry_run: true, ..DeleteOptions::default() };
-    let answer = api.delete("configmaps a", gone).await.expect("an answer");
+    let answer = api.delete("configmaps a", gone).await.expect("a response");
     assert_eq!(answer["status"], "Success");
     assert!(api.get("configmaps a").await.is_ok());
 }
@@ -254,7 +254,7 @@ async fn patches_are_refused_in_the_words_of_the_real_one() {
     let words = "the server rejected our request due to an error in our request";
     assert_eq!(message(refused), (422, words.to_owned()));
     let refused = api.patch("configmaps a", PatchKind::ApplyCbor, json!({})).await;
-    assert_eq!(refused.expect_err("it is not read").reason, Reason::UnsupportedMediaType);
+    assert_eq!(refused.expect_err("CBOR is unsupported").reason, Reason::UnsupportedMediaType);
 }
 
 #[tokio::test]
@@ -312,7 +312,7 @@ async fn both_versions_of_a_resource_are_one_object() {
             "containers": [{"name": "c", "image": "i"}]}}}}}});
     let old = api.create("batch/v1beta1/cronjobs", object).await.expect("it is created");
     assert_eq!(old["apiVersion"], "batch/v1beta1");
-    let new = api.get("batch/v1/cronjobs c").await.expect("it is there");
+    let new = api.get("batch/v1/cronjobs c").await.expect("the object exists");
     assert_eq!(new["apiVersion"], "batch/v1");
     assert_eq!(new["spec"], old["spec"]);
     let row = api.row("batch/v1beta1/cronjobs");
@@ -334,7 +334,7 @@ async fn events_of_both_groups_are_one_object() {
     let object = json!({"metadata": {"name": "e"}, "message": "m", "reason": "r",
         "involvedObject": {"kind": "Pod", "name": "p", "namespace": "default"}});
     api.create("events", object).await.expect("it is created");
-    let new = api.get("events.k8s.io/events e").await.expect("it is there");
+    let new = api.get("events.k8s.io/events e").await.expect("the object exists");
     assert_eq!(new["apiVersion"], "events.k8s.io/v1");
     assert_eq!(new["note"], "m");
     assert_eq!(new["regarding"]["name"], "p");

@@ -107,7 +107,7 @@ impl WebhookCaller {
         })?;
         let to = webhook.destination.as_ref().map_err(no_client)?;
         let Ok(_permit) = webhook.permits.try_acquire() else {
-            let why = format!("too many requests wait for admission webhook {name}");
+            let why = format!("too many requests are waiting for admission webhook {name}");
             return Err(CallFailure::Other(Status::too_many_requests(why, 1)));
         };
         let uid = request.registry.seams().uid();
@@ -159,13 +159,13 @@ impl WebhookCaller {
         let (outcome, settled) = match failure {
             None => (passed, Ok(())),
             Some(CallFailure::Unanswered { why, code }) if webhook.is_optional => {
-                tracing::warn!(webhook = webhook.name, why, "a webhook failed; the request passes");
+                tracing::warn!(webhook = webhook.name, why, "failed calling webhook; failing open");
                 failed_open();
                 (CallOutcome { code, failed_open: true, ..passed }, Ok(()))
             }
             Some(CallFailure::Unanswered { why, code }) => {
                 let why = format!("failed calling webhook {}: {why}", quoted(&webhook.name));
-                tracing::warn!(why, "a request is refused");
+                tracing::warn!(why, "failed calling webhook; failing closed");
                 let error = "calling_webhook_error";
                 let outcome = CallOutcome { code, rejected: true, error, failed_open: false };
                 (outcome, Err(Status::internal(why)))

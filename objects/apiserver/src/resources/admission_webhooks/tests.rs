@@ -52,7 +52,7 @@ impl WebhookApi {
         let noted = Arc::clone(&questions);
         let server = HttpsServer::start("hooks", move |head, body: Bytes| {
             let path = head.split([' ', '?']).nth(1).unwrap_or_default().to_owned();
-            let review: Value = serde_json::from_slice(&body).expect("a question is JSON");
+            let review: Value = serde_json::from_slice(&body).expect("the request is JSON");
             let reply = answer(&path, &review["request"]);
             noted.lock().push((path, review["request"].clone()));
             reply
@@ -64,7 +64,7 @@ impl WebhookApi {
             ..RegistryOptions::default()
         };
         let storage = Arc::new(MemoryStorage::new());
-        let registry = Registry::new(KINDS, storage, options).expect("no range of addresses");
+        let registry = Registry::new(KINDS, storage, options).expect("a valid registry");
         let user = Arc::new(User::named("tester", MASTERS));
         let context = RequestContext { user, ..RequestContext::default() };
         let api = Self { registry, context, server, questions };
@@ -187,7 +187,7 @@ fn map(name: &str) -> Value {
 }
 
 fn words(result: Result<Value, Status>) -> (u16, String) {
-    let status = result.expect_err("refused");
+    let status = result.expect_err("rejected");
     (status.code, status.message)
 }
 
@@ -210,9 +210,9 @@ async fn a_webhook_is_told_all_of_a_request() {
         assert_eq!(question["userInfo"], json!({"username": "tester", "groups": [MASTERS]}));
         assert_eq!(question["dryRun"], false);
     }
-    let [made, changed, gone] = questions.as_slice() else { panic!("three questions") };
+    let [made, changed, gone] = questions.as_slice() else { panic!("three requests") };
     assert_eq!(made["oldObject"], Value::Null);
-    assert!(made["object"]["metadata"]["uid"].is_string(), "a valid object is shown whole");
+    assert!(made["object"]["metadata"]["uid"].is_string(), "the complete object is sent");
     assert_eq!(
         (&changed["object"]["data"], &changed["oldObject"]["data"]),
         (&json!({"a": "2"}), &json!({"a": "1"}))
@@ -282,7 +282,7 @@ async fn a_changed_object_is_decoded_defaulted_and_validated_again() {
     // apply.
     assert_eq!(words(api.create(path, deployment("unfit")).await).0, 500);
     let listed = api.registry.list(&api.context, &api.target(path), &Default::default()).await;
-    assert_eq!(listed.expect("a list").items.len(), 1, "what was refused changed nothing");
+    assert_eq!(listed.expect("a list").items.len(), 1, "rejected creates stored nothing");
 }
 
 #[tokio::test]
@@ -354,10 +354,10 @@ async fn the_failure_policy_decides_about_those_who_do_not_answer() {
         );
         assert!(code == 500 && text.starts_with(&begin) && text.ends_with(why), "{text}");
         let path = format!("admissionregistration.k8s.io/{MUTATING}");
-        api.delete(&format!("{path} {name}")).await.expect("nobody keeps it from going");
+        api.delete(&format!("{path} {name}")).await.expect("no webhook blocks the deletion");
         let ignored = format!("{name}0");
         api.configure(MUTATING, &ignored, of("Ignore")).await;
-        let made = api.create("configmaps", map(name)).await.expect("it passes unasked");
+        let made = api.create("configmaps", map(name)).await.expect("the request is allowed");
         assert_eq!(made["data"], json!({"a": "1"}));
         api.delete(&format!("{path} {ignored}")).await.expect("deleted");
     }

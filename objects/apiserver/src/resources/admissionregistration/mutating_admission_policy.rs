@@ -83,7 +83,7 @@ fn mutation(mutation: &At, compiler: &mut AdmissionCompiler, errors: &mut FieldE
 
 const COLUMNS: Printer = Printer::of(&[
     NAME,
-    Column::integer("Mutations", "How many changes it makes.", |object, _| {
+    Column::integer("Mutations", "The number of mutations in the policy.", |object, _| {
         json!(count(object, "spec.mutations"))
     }),
     PARAM_KIND,

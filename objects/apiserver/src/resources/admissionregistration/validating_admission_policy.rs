@@ -140,7 +140,7 @@ fn status(status: &At, errors: &mut FieldErrors) {
 }
 
 pub(super) const PARAM_KIND: Column =
-    Column::string("ParamKind", "The kind that the policy is set up by.", |object, _| {
+    Column::string("ParamKind", "The kind of the policy's parameters.", |object, _| {
         match at(object, "spec.paramKind") {
             Value::Null => json!("<unset>"),
             kind => json!(format!("{}/{}", text(kind, "apiVersion"), text(kind, "kind"))),
@@ -149,7 +149,7 @@ pub(super) const PARAM_KIND: Column =
 
 const COLUMNS: Printer = Printer::of(&[
     NAME,
-    Column::integer("Validations", "How many rules it has.", |object, _| {
+    Column::integer("Validations", "The number of validations in the policy.", |object, _| {
         json!(count(object, "spec.validations"))
     }),
     PARAM_KIND,

@@ -76,10 +76,10 @@ fn binding(spec: &At, errors: &mut FieldErrors) {
 
 pub(super) const COLUMNS: Printer = Printer::of(&[
     NAME,
-    Column::string("PolicyName", "The policy that it puts into force.", |object, _| {
+    Column::string("PolicyName", "The policy that the binding refers to.", |object, _| {
         json!(text(object, "spec.policyName"))
     }),
-    Column::string("ParamRef", "What the policy is set up by here.", |object, _| {
+    Column::string("ParamRef", "The objects that hold the policy's parameters.", |object, _| {
         json!(param_reference(at(object, "spec.paramRef")))
     }),
     AGE,

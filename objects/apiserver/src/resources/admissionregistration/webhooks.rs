@@ -176,7 +176,7 @@ pub(in crate::resources) fn client(config: &At, errors: &mut FieldErrors) {
 
 pub(super) const COLUMNS: Printer = Printer::of(&[
     NAME,
-    Column::integer("Webhooks", "How many webhooks it has.", |object, _| {
+    Column::integer("Webhooks", "The number of webhooks in the configuration.", |object, _| {
         json!(count(object, "webhooks"))
     }),
     AGE,

@@ -218,26 +218,26 @@ fn unchanged(new: &At, old: &At, errors: &mut FieldErrors) {
 
 const COLUMNS: Printer = Printer::of(&[
     NAME,
-    Column::string("Scope", "Whether its objects live in namespaces.", |object, _| {
+    Column::string("Scope", "The scope of the custom resource: Cluster or Namespaced.", |object, _| {
         json!(text(object, "spec.scope"))
     }),
     Column::string("Versions", "The versions that are served.", |object, _| {
         json!(served_versions(object))
     }),
     CREATED_AT,
-    Column::string("Group", "The group of its objects.", |object, _| {
+    Column::string("Group", "The API group of the custom resource.", |object, _| {
         json!(text(object, "spec.group"))
     })
     .wide(),
-    Column::string("Kind", "The kind of its objects.", |object, _| {
+    Column::string("Kind", "The kind of the custom resource.", |object, _| {
         json!(text(object, "spec.names.kind"))
     })
     .wide(),
-    Column::string("ShortNames", "What it is called for short.", |object, _| {
+    Column::string("ShortNames", "The short names of the custom resource.", |object, _| {
         json!(texts(object, "spec.names.shortNames").join(","))
     })
     .wide(),
-    Column::boolean("Established", "Whether it is served.", |object, _| {
+    Column::boolean("Established", "Whether the custom resource is served.", |object, _| {
         json!(holds(object, "Established"))
     })
     .wide(),

@@ -27,7 +27,7 @@ pub(super) async fn empty(registry: Arc<Registry>, name: String, uid: String) {
             tracing::warn!(
                 name,
                 error = status.message,
-                "not all objects of a custom resource are deleted yet"
+                "failed to delete all objects of a custom resource; retrying"
             );
             tokio::time::sleep(AGAIN).await;
         }

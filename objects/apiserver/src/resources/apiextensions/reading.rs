@@ -28,7 +28,7 @@ const VERBS: [&str; 8] =
 /// A stored definition cannot be served.
 #[derive(Debug, thiserror::Error)]
 pub(super) enum UnservableDefinition {
-    #[error("it has no stored version")]
+    #[error("the definition has no storage version")]
     NoStorageVersion,
     #[error(transparent)]
     Schema(schema::structural::UnsupportedSchema),

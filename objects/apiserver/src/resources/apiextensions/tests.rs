@@ -39,10 +39,10 @@ impl Drop for Server {
 impl Server {
     async fn on(storage: &Arc<dyn Storage>) -> Self {
         let registry = Registry::new(KINDS, Arc::clone(storage), RegistryOptions::default());
-        let registry = registry.expect("no range of addresses");
+        let registry = registry.expect("a valid registry");
         let (ready, served) = oneshot::channel();
         let keeping = tokio::spawn(serving::keep(Arc::clone(&registry), ready));
-        served.await.expect("it goes on");
+        served.await.expect("the controller starts");
         Self { registry, keeping }
     }
 
@@ -111,7 +111,7 @@ impl Server {
         let looked = async {
             tokio::select! { found = look => found, () = follow => None }
         };
-        tokio::time::timeout(PATIENCE, looked).await.expect("it becomes so")
+        tokio::time::timeout(PATIENCE, looked).await.expect("the condition is met")
     }
 }
 
@@ -199,7 +199,7 @@ async fn a_definition_ends_after_its_last_object() {
     };
     server.wait("tabs.example.com", is_emptied).await;
     let late = server.create("example.com/v1/tabs", json!({"metadata": {"name": "late"}})).await;
-    let late = late.expect_err("nothing new comes").message;
+    let late = late.expect_err("creates are rejected").message;
     let wanted = "create not allowed while custom resource definition is terminating";
     assert!(late.ends_with(wanted), "{late}");
     let released = json!({"metadata": {"finalizers": null}});
@@ -250,9 +250,9 @@ async fn rules_of_a_definition_hold_for_its_objects() {
     server.wait("tabs.example.com", is_established).await;
     for name in ["a", "b"] {
         let tab = json!({"metadata": {"name": name}, "size": 3});
-        server.create("example.com/v1/tabs", tab).await.expect("there was none before");
+        server.create("example.com/v1/tabs", tab).await.expect("no old object exists");
     }
-    server.merge("example.com/v1/tabs b", json!({"size": 2})).await.expect("it is not a");
+    server.merge("example.com/v1/tabs b", json!({"size": 2})).await.expect("b is exempt");
     let refusal = server.merge("example.com/v1/tabs a", json!({"size": 2})).await;
     let refusal = refusal.expect_err("it breaks the rule").message;
     let wanted = "Tab.example.com \"a\" is invalid: size: Invalid value: may not shrink";

@@ -103,13 +103,13 @@ fn service(object: &At, errors: &mut FieldErrors) {
 
 const COLUMNS: Printer = Printer::of(&[
     NAME,
-    Column::string("Service", "Who serves the group version.", |object, _| {
+    Column::string("Service", "The Service that serves the group version, or Local.", |object, _| {
         match at(object, "spec.service") {
             Value::Null => json!("Local"),
             service => json!(format!("{}/{}", text(service, "namespace"), text(service, "name"))),
         }
     }),
-    Column::string("Available", "Whether it is served.", |object, _| json!(available(object))),
+    Column::string("Available", "Whether the group version is available.", |object, _| json!(available(object))),
     AGE,
 ]);
 

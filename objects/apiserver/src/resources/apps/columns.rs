@@ -18,27 +18,27 @@ pub(crate) const IMAGES: Column =
     .wide();
 
 pub(crate) const SELECTOR: Column =
-    Column::string("Selector", "Which pods belong to it.", |object, _| {
+    Column::string("Selector", "The label selector for the pods.", |object, _| {
         json!(selector(object, "spec.selector"))
     })
     .wide();
 
 pub(crate) const DESIRED: Column =
-    Column::integer("Desired", "How many pods are wanted.", |object, _| {
+    Column::integer("Desired", "The desired number of pods.", |object, _| {
         json!(integer(object, "spec.replicas"))
     });
 
 pub(crate) const CURRENT: Column =
-    Column::integer("Current", "How many pods there are.", |object, _| {
+    Column::integer("Current", "The current number of pods.", |object, _| {
         json!(integer(object, "status.replicas"))
     });
 
 pub(crate) const READY: Column =
-    Column::integer("Ready", "How many pods are ready.", |object, _| {
+    Column::integer("Ready", "The number of ready pods.", |object, _| {
         json!(integer(object, "status.readyReplicas"))
     });
 
 pub(super) const READY_OF: Column =
-    Column::string("Ready", "Pods that are ready, of those wanted.", |o, _| {
+    Column::string("Ready", "The number of ready pods and of desired pods.", |o, _| {
         json!(format!("{}/{}", integer(o, "status.readyReplicas"), integer(o, "spec.replicas")))
     });

@@ -40,12 +40,12 @@ fn revision(object: &At, errors: &mut FieldErrors) {
 
 const COLUMNS: Printer = Printer::of(&[
     NAME,
-    Column::string("Controller", "Whose revision it is.", |object, _| {
+    Column::string("Controller", "The controller that owns the revision.", |object, _| {
         let mut owners = items(object, "metadata.ownerReferences").iter();
         let controller = owners.find(|owner| owner["controller"] == true);
         json!(controller.map_or_else(|| "<none>".to_owned(), reference))
     }),
-    Column::string("Revision", "Its number.", |object, _| json!(integer(object, "revision"))),
+    Column::string("Revision", "The revision number.", |object, _| json!(integer(object, "revision"))),
     AGE,
 ]);
 

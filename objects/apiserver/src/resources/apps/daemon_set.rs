@@ -154,22 +154,22 @@ fn status(new: &At, old: &At, errors: &mut FieldErrors) {
 
 const COLUMNS: Printer = Printer::of(&[
     NAME,
-    Column::integer("Desired", "Nodes that should run its pod.", |object, _| {
+    Column::integer("Desired", "The number of nodes that should run the daemon pod.", |object, _| {
         json!(integer(object, "status.desiredNumberScheduled"))
     }),
-    Column::integer("Current", "Nodes that run its pod and should.", |object, _| {
+    Column::integer("Current", "The number of nodes that should and do run the daemon pod.", |object, _| {
         json!(integer(object, "status.currentNumberScheduled"))
     }),
-    Column::integer("Ready", "Nodes on which its pod is ready.", |object, _| {
+    Column::integer("Ready", "The number of nodes on which the daemon pod is ready.", |object, _| {
         json!(integer(object, "status.numberReady"))
     }),
-    Column::integer("Up-to-date", "Nodes with a pod of the newest template.", |object, _| {
+    Column::integer("Up-to-date", "The number of nodes that run an up-to-date daemon pod.", |object, _| {
         json!(integer(object, "status.updatedNumberScheduled"))
     }),
-    Column::integer("Available", "Nodes on which its pod was ready long enough.", |object, _| {
+    Column::integer("Available", "The number of nodes on which the daemon pod is available.", |object, _| {
         json!(integer(object, "status.numberAvailable"))
     }),
-    Column::string("Node Selector", "Labels of the nodes that it is for.", |object, _| {
+    Column::string("Node Selector", "The labels that a node needs to run the daemon pod.", |object, _| {
         json!(labels(object, "spec.template.spec.nodeSelector"))
     }),
     AGE,

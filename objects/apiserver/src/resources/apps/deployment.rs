@@ -125,10 +125,10 @@ fn status(new: &At, old: &At, errors: &mut FieldErrors) {
 const COLUMNS: Printer = Printer::of(&[
     NAME,
     READY_OF,
-    Column::string("Up-to-date", "Pods made from the newest template.", |object, _| {
+    Column::string("Up-to-date", "The number of pods that use the latest template.", |object, _| {
         json!(integer(object, "status.updatedReplicas"))
     }),
-    Column::string("Available", "Pods that were ready long enough.", |object, _| {
+    Column::string("Available", "The number of pods that have been ready for minReadySeconds.", |object, _| {
         json!(integer(object, "status.availableReplicas"))
     }),
     AGE,

@@ -268,20 +268,20 @@ fn scaling_rules(rules: &At, errors: &mut FieldErrors) {
 
 const COLUMNS: Printer = Printer::of(&[
     NAME,
-    Column::string("Reference", "What it scales.", |object, _| {
+    Column::string("Reference", "The object that is scaled.", |object, _| {
         let target = at(object, "spec.scaleTargetRef");
         json!(format!("{}/{}", text(target, "kind"), text(target, "name")))
     }),
-    Column::string("Targets", "What is measured, and what is aimed at.", |object, _| {
+    Column::string("Targets", "The current and target value of each metric.", |object, _| {
         json!(metrics_shown(object))
     }),
-    Column::string("MinPods", "The smallest number of pods.", |object, _| {
+    Column::string("MinPods", "The minimum number of pods.", |object, _| {
         json!(scalar_or(at(object, "spec.minReplicas"), "<unset>"))
     }),
-    Column::string("MaxPods", "The largest number of pods.", |object, _| {
+    Column::string("MaxPods", "The maximum number of pods.", |object, _| {
         json!(integer(object, "spec.maxReplicas"))
     }),
-    Column::string("Replicas", "The number of pods now.", |object, _| {
+    Column::string("Replicas", "The current number of pods.", |object, _| {
         json!(integer(object, "status.currentReplicas"))
     }),
     AGE,

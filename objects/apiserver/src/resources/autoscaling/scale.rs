@@ -13,7 +13,7 @@ pub(crate) const KIND: Kind = Kind { printer: COLUMNS, ..Kind::of("autoscaling",
 const COLUMNS: Printer = Printer::of(&[
     Column { format: "", ..NAME },
     DESIRED,
-    Column::integer("Available", "How many pods there are.", |object, _| {
+    Column::integer("Available", "The current number of pods.", |object, _| {
         json!(integer(object, "status.replicas"))
     }),
     AGE,

@@ -146,20 +146,20 @@ fn time_zone(zone: &At, errors: &mut FieldErrors) {
 
 const COLUMNS: Printer = Printer::of(&[
     NAME,
-    Column::string("Schedule", "When it runs, in cron's form.", |object, _| {
+    Column::string("Schedule", "The schedule in cron format.", |object, _| {
         json!(text(object, "spec.schedule"))
     }),
     Column::string("Timezone", "The time zone of the schedule.", |object, _| {
         json!(present_or(object, "spec.timeZone", "<none>"))
     }),
-    Column::boolean("Suspend", "Whether no further runs are started.", |object, _| {
+    Column::boolean("Suspend", "Whether new runs are suspended.", |object, _| {
         json!(match at(object, "spec.suspend").as_bool() {
             Some(true) => "True",
             Some(false) => "False",
             None => "<unset>",
         })
     }),
-    Column::integer("Active", "How many of its jobs run.", |object, _| {
+    Column::integer("Active", "The number of running jobs.", |object, _| {
         json!(count(object, "status.active"))
     }),
     Column::string("Last Schedule", "When a job was last started.", |object, now| {
@@ -177,7 +177,7 @@ const COLUMNS: Printer = Printer::of(&[
         of_containers(object, "spec.jobTemplate.spec.template", "image")
     })
     .wide(),
-    Column::string("Selector", "Which pods belong to its jobs.", |object, _| {
+    Column::string("Selector", "The label selector for the pods of the jobs.", |object, _| {
         json!(selector(object, "spec.jobTemplate.spec.selector"))
     })
     .wide(),

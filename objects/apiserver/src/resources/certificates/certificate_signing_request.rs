@@ -217,11 +217,11 @@ fn has_certificate(text: &str) -> bool {
 const COLUMNS: Printer = Printer::of(&[
     NAME,
     AGE,
-    Column::string("SignerName", "Who is asked to sign.", |object, _| {
+    Column::string("SignerName", "The signer that the request is addressed to.", |object, _| {
         json!(text_or(object, "spec.signerName", "<none>"))
     }),
-    Column::string("Requestor", "Who asks.", |object, _| json!(text(object, "spec.username"))),
-    Column::string("RequestedDuration", "How long it should hold.", |object, _| {
+    Column::string("Requestor", "The user who made the request.", |object, _| json!(text(object, "spec.username"))),
+    Column::string("RequestedDuration", "The requested lifetime of the certificate.", |object, _| {
         match at(object, "spec.expirationSeconds").as_i64() {
             Some(seconds) => json!(human(jiff::SignedDuration::from_secs(seconds))),
             None => json!("<none>"),

@@ -134,7 +134,7 @@ impl Behaviour for Bundles {
 
 const COLUMNS: Printer = Printer::of(&[
     NAME,
-    Column::string("SignerName", "Whose signatures it lets trust.", |object, _| {
+    Column::string("SignerName", "The signer that the bundle is associated with.", |object, _| {
         json!(text_or(object, "spec.signerName", "<none>"))
     }),
 ]);

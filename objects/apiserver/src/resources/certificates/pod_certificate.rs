@@ -269,7 +269,7 @@ mod tests {
     fn a_certificate_is_for_the_key_of_its_request_and_has_the_times_that_are_said() {
         let key = KeyPair::from_pem(KEY).expect("a key");
         assert_eq!(fault(&key, |_| {}), "");
-        let other = KeyPair::generate().expect("made");
+        let other = KeyPair::generate().expect("generated");
         assert!(fault(&other, |_| {}).contains("not issued to the requested public key"));
         let table: [(&str, Value, &str); 5] = [
             ("/status/notBefore", json!("2026-01-01T00:00:01Z"), "the NotBefore time encoded"),
@@ -280,7 +280,7 @@ mod tests {
         ];
         for (place, value, words) in table {
             let said = fault(&key, |request| {
-                *request.pointer_mut(place).expect("it is there") = value.clone();
+                *request.pointer_mut(place).expect("the field exists") = value.clone();
             });
             assert!(said.contains(words), "{place}: {said}");
         }

@@ -187,14 +187,14 @@ fn proved_key(spec: &At, errors: &mut FieldErrors) {
 
 const COLUMNS: Printer = Printer::of(&[
     NAME,
-    Column::string("PodName", "The pod that it is for.", |object, _| {
+    Column::string("PodName", "The pod that the certificate is for.", |object, _| {
         json!(text(object, "spec.podName"))
     }),
     Column::string("ServiceAccountName", "The pod's service account.", |object, _| {
         json!(text(object, "spec.serviceAccountName"))
     }),
     Column::string("NodeName", "The pod's node.", |object, _| json!(text(object, "spec.nodeName"))),
-    Column::string("SignerName", "Who is asked to sign.", |object, _| {
+    Column::string("SignerName", "The signer that the request is addressed to.", |object, _| {
         json!(text(object, "spec.signerName"))
     }),
     Column::string("State", "The outcome of the request.", |object, _| {
@@ -205,7 +205,7 @@ const COLUMNS: Printer = Printer::of(&[
         });
         json!(last.unwrap_or("Pending"))
     }),
-    Column::string("UnverifiedUserAnnotations", "What the pod says of itself.", |object, _| {
+    Column::string("UnverifiedUserAnnotations", "Unverified annotations that the pod passes to the signer.", |object, _| {
         json!(labels(object, "spec.unverifiedUserAnnotations"))
     }),
 ]);

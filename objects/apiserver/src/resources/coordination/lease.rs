@@ -44,7 +44,7 @@ fn lease(spec: &At, errors: &mut FieldErrors) {
 
 const COLUMNS: Printer = Printer::of(&[
     NAME,
-    Column::string("Holder", "Who holds the lease.", |object, _| {
+    Column::string("Holder", "The identity of the lease's holder.", |object, _| {
         json!(text(object, "spec.holderIdentity"))
     }),
     AGE,

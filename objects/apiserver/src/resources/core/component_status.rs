@@ -20,10 +20,10 @@ const COLUMNS: Printer = Printer::of(&[
             Some(_) => "Unhealthy",
         })
     }),
-    Column::string("Message", "What the check said.", |object, _| {
+    Column::string("Message", "The message of the health check.", |object, _| {
         json!(healthy(object).map_or("", |condition| text(condition, "message")))
     }),
-    Column::string("Error", "Why the check failed.", |object, _| {
+    Column::string("Error", "The error of the health check.", |object, _| {
         json!(healthy(object).map_or("", |condition| text(condition, "error")))
     }),
 ]);

@@ -46,7 +46,7 @@ fn config_map(map: &At, errors: &mut FieldErrors) {
 
 const COLUMNS: Printer = Printer::of(&[
     NAME,
-    Column::string("Data", "How many entries it has.", |object, _| {
+    Column::string("Data", "The number of data entries.", |object, _| {
         json!(count(object, "data") + count(object, "binaryData"))
     }),
     AGE,

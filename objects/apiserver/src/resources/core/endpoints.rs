@@ -78,7 +78,7 @@ fn subsets(list: &At, errors: &mut FieldErrors) {
 
 const COLUMNS: Printer = Printer::of(&[
     NAME,
-    Column::string("Endpoints", "Addresses with ports that answer.", |object, _| {
+    Column::string("Endpoints", "The ready addresses and their ports.", |object, _| {
         json!(addresses_with_ports(object))
     }),
     AGE,

@@ -81,14 +81,14 @@ fn at_most(at: &At, bytes_max: usize, errors: &mut FieldErrors) {
 }
 
 pub(crate) const COLUMNS: Printer = Printer::of(&[
-    Column::string("Last Seen", "When it was last seen.", |event, now| {
+    Column::string("Last Seen", "When the event last occurred.", |event, now| {
         json!(last_seen(event, now))
     }),
-    Column::string("Type", "Normal or a warning.", |event, _| json!(text(event, "type"))),
-    Column::string("Reason", "What happened, in one word.", |event, _| {
+    Column::string("Type", "The event type: Normal or Warning.", |event, _| json!(text(event, "type"))),
+    Column::string("Reason", "A short, machine-readable reason.", |event, _| {
         json!(text(event, "reason"))
     }),
-    Column::string("Object", "What it happened to.", |event, _| {
+    Column::string("Object", "The object that the event is about.", |event, _| {
         let object = first(event, &["involvedObject", "regarding"]);
         let kind = text(object, "kind").to_lowercase();
         match text(object, "name") {
@@ -96,19 +96,19 @@ pub(crate) const COLUMNS: Printer = Printer::of(&[
             name => json!(format!("{kind}/{name}")),
         }
     }),
-    Column::string("Subobject", "Which part of it.", |event, _| {
+    Column::string("Subobject", "The part of the object involved.", |event, _| {
         json!(text(first(event, &["involvedObject", "regarding"]), "fieldPath"))
     })
     .wide(),
-    Column::string("Source", "Who saw it.", |event, _| json!(event_source(event))).wide(),
-    Column::string("Message", "What happened, for people.", |event, _| {
+    Column::string("Source", "The reporting component.", |event, _| json!(event_source(event))).wide(),
+    Column::string("Message", "A human-readable description.", |event, _| {
         json!(first(event, &["message", "note"]).as_str().unwrap_or_default().trim())
     }),
-    Column::string("First Seen", "When it was first seen.", |event, now| {
+    Column::string("First Seen", "When the event first occurred.", |event, now| {
         json!(first_seen(event, now))
     })
     .wide(),
-    Column::string("Count", "How often it was seen.", |event, _| json!(event_count(event))).wide(),
+    Column::string("Count", "How often the event occurred.", |event, _| json!(event_count(event))).wide(),
     Column { priority: 1, ..NAME },
 ]);
 

@@ -175,7 +175,7 @@ fn status(new: &At, _: &At, errors: &mut FieldErrors) {
 
 const COLUMNS: Printer = Printer::of(&[
     NAME,
-    Column::string("Status", "Where the namespace stands in its life.", |object, _| {
+    Column::string("Status", "The lifecycle phase of the namespace.", |object, _| {
         json!(text(object, "status.phase"))
     }),
     AGE,

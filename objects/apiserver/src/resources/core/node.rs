@@ -205,21 +205,21 @@ fn update(new: &At, old: &At, errors: &mut FieldErrors) {
 
 const COLUMNS: Printer = Printer::of(&[
     NAME,
-    Column::string("Status", "Whether the node is ready, and takes pods.", |object, _| {
+    Column::string("Status", "Whether the node is ready and schedulable.", |object, _| {
         json!(node_status(object))
     }),
-    Column::string("Roles", "What the node's labels say it is for.", |object, _| {
+    Column::string("Roles", "The roles of the node, from its labels.", |object, _| {
         json!(node_roles(object))
     }),
     AGE,
-    Column::string("Version", "The version of the node's agent.", |object, _| {
+    Column::string("Version", "The version of the node's kubelet.", |object, _| {
         json!(text(object, "status.nodeInfo.kubeletVersion"))
     }),
-    Column::string("Internal-IP", "The node's address inside.", |object, _| {
+    Column::string("Internal-IP", "The node's internal IP address.", |object, _| {
         json!(node_address(object, "InternalIP"))
     })
     .wide(),
-    Column::string("External-IP", "The node's address outside.", |object, _| {
+    Column::string("External-IP", "The node's external IP address.", |object, _| {
         json!(node_address(object, "ExternalIP"))
     })
     .wide(),
@@ -227,7 +227,7 @@ const COLUMNS: Printer = Printer::of(&[
         json!(text_or(object, "status.nodeInfo.osImage", "<unknown>"))
     })
     .wide(),
-    Column::string("Kernel-Version", "The node's kernel.", |object, _| {
+    Column::string("Kernel-Version", "The node's kernel version.", |object, _| {
         let kernel = text_or(object, "status.nodeInfo.kernelVersion", "<unknown>");
         match text(object, "status.nodeInfo.architecture") {
             "" => json!(kernel),
@@ -235,7 +235,7 @@ const COLUMNS: Printer = Printer::of(&[
         }
     })
     .wide(),
-    Column::string("Container-Runtime", "What runs the node's containers.", |object, _| {
+    Column::string("Container-Runtime", "The node's container runtime and its version.", |object, _| {
         json!(text_or(object, "status.nodeInfo.containerRuntimeVersion", "<unknown>"))
     })
     .wide(),

@@ -207,17 +207,17 @@ fn source(spec: &At, errors: &mut FieldErrors) {
 
 const COLUMNS: Printer = Printer::of(&[
     NAME,
-    Column::string("Capacity", "How much it holds.", |object, _| {
+    Column::string("Capacity", "The storage capacity of the volume.", |object, _| {
         json!(scalar_or(at(object, "spec.capacity.storage"), "0"))
     }),
-    Column::string("Access Modes", "In which ways it can be mounted.", |object, _| {
+    Column::string("Access Modes", "The ways in which the volume can be mounted.", |object, _| {
         json!(short_access_modes(&texts(object, "spec.accessModes")))
     }),
-    Column::string("Reclaim Policy", "What becomes of it when its claim goes.", |object, _| {
+    Column::string("Reclaim Policy", "What happens to the volume when its claim is deleted.", |object, _| {
         json!(text(object, "spec.persistentVolumeReclaimPolicy"))
     }),
     STATUS,
-    Column::string("Claim", "The claim that it is bound to.", |object, _| {
+    Column::string("Claim", "The claim that the volume is bound to.", |object, _| {
         match at(object, "spec.claimRef") {
             Value::Null => json!(""),
             claim => json!(format!("{}/{}", text(claim, "namespace"), text(claim, "name"))),
@@ -225,7 +225,7 @@ const COLUMNS: Printer = Printer::of(&[
     }),
     STORAGE_CLASS,
     ATTRIBUTES,
-    Column::string("Reason", "Why it is in this state.", |object, _| {
+    Column::string("Reason", "The reason for the volume's current phase.", |object, _| {
         json!(text(object, "status.reason"))
     }),
     AGE,

@@ -235,13 +235,13 @@ fn update_claim(new: &At, old: &At, errors: &mut FieldErrors) {
 const COLUMNS: Printer = Printer::of(&[
     NAME,
     STATUS,
-    Column::string("Volume", "The volume that backs it.", |object, _| {
+    Column::string("Volume", "The volume that backs the claim.", |object, _| {
         json!(text(object, "spec.volumeName"))
     }),
-    Column::string("Capacity", "How much the volume holds.", |object, _| {
+    Column::string("Capacity", "The storage capacity of the volume.", |object, _| {
         json!(of_volume(object, || scalar_or(at(object, "status.capacity.storage"), "0")))
     }),
-    Column::string("Access Modes", "In which ways the volume can be mounted.", |object, _| {
+    Column::string("Access Modes", "The ways in which the volume can be mounted.", |object, _| {
         json!(of_volume(object, || short_access_modes(&texts(object, "status.accessModes"))))
     }),
     STORAGE_CLASS,

@@ -36,7 +36,7 @@ const COLUMNS: Printer = Printer::of(&[
     Column::string("Images", "The images of the containers.", |object, _| {
         of_containers(object, "template", "image")
     }),
-    Column::string("Pod Labels", "The labels that pods get.", |object, _| {
+    Column::string("Pod Labels", "The labels of the pod template.", |object, _| {
         json!(labels(object, "template.metadata.labels"))
     }),
 ]);

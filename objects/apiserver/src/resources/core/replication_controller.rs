@@ -117,7 +117,7 @@ const COLUMNS: Printer = Printer::of(&[
     AGE,
     CONTAINERS,
     IMAGES,
-    Column::string("Selector", "Which pods belong to it.", |object, _| {
+    Column::string("Selector", "The label selector for the pods.", |object, _| {
         json!(labels(object, "spec.selector"))
     })
     .wide(),

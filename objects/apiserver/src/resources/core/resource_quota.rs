@@ -129,7 +129,7 @@ const COLUMNS: Printer = Printer::of(&[
     Column::string("Request", "The used and the allowed amounts, except limits.", |object, _| {
         json!(usage(object, false))
     }),
-    Column::string("Limit", "What is used of the limits that may be.", |object, _| {
+    Column::string("Limit", "The used and the allowed amounts of limits.", |object, _| {
         json!(usage(object, true))
     }),
     AGE,

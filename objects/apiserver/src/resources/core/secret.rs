@@ -152,8 +152,8 @@ fn not_an_object(bytes: &[u8]) -> Option<String> {
 
 const COLUMNS: Printer = Printer::of(&[
     NAME,
-    Column::string("Type", "What the secret is for.", |object, _| json!(text(object, "type"))),
-    Column::string("Data", "How many entries it has.", |object, _| json!(count(object, "data"))),
+    Column::string("Type", "The type of the secret.", |object, _| json!(text(object, "type"))),
+    Column::string("Data", "The number of entries.", |object, _| json!(count(object, "data"))),
     AGE,
 ]);
 

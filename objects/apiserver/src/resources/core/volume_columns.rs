@@ -18,14 +18,14 @@ pub(super) const MODE: Column =
     .wide();
 
 pub(super) const STORAGE_CLASS: Column =
-    Column::string("StorageClass", "The class that the volume is of.", |object, _| {
+    Column::string("StorageClass", "The storage class of the volume.", |object, _| {
         let annotation =
             &at(object, "metadata.annotations")["volume.beta.kubernetes.io/storage-class"];
         json!(annotation.as_str().unwrap_or_else(|| text(object, "spec.storageClassName")))
     });
 
 pub(super) const STATUS: Column =
-    Column::string("Status", "Where it stands in its life.", |object, _| {
+    Column::string("Status", "The current lifecycle phase.", |object, _| {
         let phase = text(object, "status.phase");
         json!(if is_being_deleted(object) { "Terminating" } else { phase })
     });

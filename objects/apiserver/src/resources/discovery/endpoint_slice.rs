@@ -137,15 +137,15 @@ fn slice_address(list: &At, address: &At, kind: &str, errors: &mut FieldErrors) 
 
 const COLUMNS: Printer = Printer::of(&[
     NAME,
-    Column::string("AddressType", "What the addresses are.", |object, _| {
+    Column::string("AddressType", "The type of the addresses.", |object, _| {
         json!(text(object, "addressType"))
     }),
-    Column::string("Ports", "The ports that answer.", |object, _| {
+    Column::string("Ports", "The ports of the endpoints.", |object, _| {
         let port = |port: &Value| scalar_or(at(port, "port"), present_or(port, "name", "*"));
         let ports: Vec<_> = items(object, "ports").iter().map(port).collect();
         json!(or_unset(with_more(&ports, SHOWN_MAX, ",")))
     }),
-    Column::string("Endpoints", "The addresses that answer.", |object, _| {
+    Column::string("Endpoints", "The endpoint addresses.", |object, _| {
         let endpoints = items(object, "endpoints").iter();
         let addresses = endpoints.flat_map(|endpoint| texts(endpoint, "addresses"));
         let addresses: Vec<_> = addresses.map(str::to_owned).collect();

@@ -81,13 +81,13 @@ const COLUMNS: Printer = Printer {
     order: Some(by_precedence),
     ..Printer::of(&[
         NAME,
-        Column::string("PriorityLevel", "The level that its requests go to.", |object, _| {
+        Column::string("PriorityLevel", "The priority level of its requests.", |object, _| {
             json!(text(object, "spec.priorityLevelConfiguration.name"))
         }),
-        Column::string("MatchingPrecedence", "Smaller ones are tried first.", |object, _| {
+        Column::string("MatchingPrecedence", "Lower values are matched first.", |object, _| {
             json!(integer(object, "spec.matchingPrecedence"))
         }),
-        Column::string("DistinguisherMethod", "What tells its flows apart.", |object, _| match at(
+        Column::string("DistinguisherMethod", "How flows are distinguished.", |object, _| match at(
             object,
             "spec.distinguisherMethod",
         ) {
@@ -95,7 +95,7 @@ const COLUMNS: Printer = Printer {
             method => json!(text(method, "type")),
         }),
         AGE,
-        Column::string("MissingPL", "Whether its level does not exist.", |object, _| {
+        Column::string("MissingPL", "Whether the priority level is missing.", |object, _| {
             let dangling = condition(items(object, "status.conditions"), "Dangling");
             json!(dangling.map_or("?", |condition| text(condition, "status")))
         }),

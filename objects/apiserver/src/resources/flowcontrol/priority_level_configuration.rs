@@ -139,16 +139,16 @@ const COLUMNS: Printer = Printer::of(&[
     Column::string("Type", "Whether the level is limited.", |object, _| {
         json!(text(object, "spec.type"))
     }),
-    Column::string("NominalConcurrencyShares", "Its part of the server.", |object, _| {
+    Column::string("NominalConcurrencyShares", "The share of server concurrency.", |object, _| {
         limited_shown(object, "nominalConcurrencyShares")
     }),
-    Column::string("Queues", "How many queues it has.", |object, _| {
+    Column::string("Queues", "The number of queues.", |object, _| {
         limited_shown(object, "limitResponse.queuing.queues")
     }),
-    Column::string("HandSize", "How many queues a flow is dealt.", |object, _| {
+    Column::string("HandSize", "The number of queues per flow.", |object, _| {
         limited_shown(object, "limitResponse.queuing.handSize")
     }),
-    Column::string("QueueLengthLimit", "How many requests wait in a queue.", |object, _| {
+    Column::string("QueueLengthLimit", "The maximum length of a queue.", |object, _| {
         limited_shown(object, "limitResponse.queuing.queueLengthLimit")
     }),
     AGE,

@@ -184,11 +184,11 @@ fn backend(backend: &At, errors: &mut FieldErrors) {
 
 const COLUMNS: Printer = Printer::of(&[
     NAME,
-    Column::string("Class", "Who implements it.", |object, _| {
+    Column::string("Class", "The ingress class.", |object, _| {
         json!(present_or(object, "spec.ingressClassName", "<none>"))
     }),
-    Column::string("Hosts", "The hosts that it answers for.", |object, _| json!(hosts(object))),
-    Column::string("Address", "Where it is reached.", |object, _| {
+    Column::string("Hosts", "The host names that are served.", |object, _| json!(hosts(object))),
+    Column::string("Address", "The load balancer addresses.", |object, _| {
         json!(load_balancer(object).join(","))
     }),
     Column::string("Ports", "The ports that it listens on.", |object, _| {

@@ -83,10 +83,10 @@ const COLUMNS: Printer = Printer::of(&[
         },
         ..NAME
     },
-    Column::string("Controller", "What implements the class.", |object, _| {
+    Column::string("Controller", "The controller of the class.", |object, _| {
         json!(text(object, "spec.controller"))
     }),
-    Column::string("Parameters", "What the class is set up by.", |object, _| {
+    Column::string("Parameters", "The object that holds the controller's parameters.", |object, _| {
         json!(parameters(at(object, "spec.parameters")))
     }),
     AGE,

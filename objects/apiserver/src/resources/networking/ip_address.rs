@@ -63,7 +63,7 @@ const COLUMNS: Printer = Printer {
     extra_cells: &[AGE.cell],
     ..Printer::of(&[
         NAME,
-        Column::string("ParentRef", "Whose address it is.", |object, _| {
+        Column::string("ParentRef", "The owner of the address.", |object, _| {
             json!(parent_shown(at(object, "spec.parentRef")))
         }),
     ])

@@ -132,7 +132,7 @@ fn policy_peer(peer: &At, errors: &mut FieldErrors) {
 
 const COLUMNS: Printer = Printer::of(&[
     NAME,
-    Column::string("Pod-Selector", "Which pods it is about.", |object, _| {
+    Column::string("Pod-Selector", "The pods the policy applies to.", |object, _| {
         json!(selector(object, "spec.podSelector"))
     }),
     AGE,

@@ -63,7 +63,7 @@ fn networks(list: &At, errors: &mut FieldErrors) {
 
 const COLUMNS: Printer = Printer::of(&[
     NAME,
-    Column::string("CIDRs", "The ranges that addresses of services are from.", |object, _| {
+    Column::string("CIDRs", "The IP ranges for Service addresses.", |object, _| {
         json!(texts(object, "spec.cidrs").join(","))
     }),
     AGE,

@@ -212,7 +212,7 @@ mod tests {
             ),
         ];
         for (spec, fault) in table {
-            let found = filled(spec).expect_err("it is refused");
+            let found = filled(spec).expect_err("the pod is rejected");
             assert!(found.starts_with(fault), "{found}");
         }
     }

@@ -56,7 +56,7 @@ fn runtime(class: &At, errors: &mut FieldErrors) {
 
 const COLUMNS: Printer = Printer::of(&[
     NAME,
-    Column::string("Handler", "What runs containers of the class.", |object, _| {
+    Column::string("Handler", "The container runtime handler.", |object, _| {
         json!(text(object, "handler"))
     }),
     AGE,

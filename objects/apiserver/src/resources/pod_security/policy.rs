@@ -244,7 +244,7 @@ mod tests {
         };
         assert_eq!(read("none", ""), defaults);
         assert_eq!(read("/enforce-version", "v1.20").enforce.to_string(), "baseline:v1.20");
-        assert_eq!(read("/enforce", "restricted").warn, warn, "it is no stricter than that");
+        assert_eq!(read("/enforce", "restricted").warn, warn, "enforce is not stricter than warn");
         assert_eq!(read("/enforce", "privileged").enforce.to_string(), "privileged:v1.30");
     }
 

@@ -69,13 +69,13 @@ fn budget_shown(spec: &At) -> BadValue {
 
 const COLUMNS: Printer = Printer::of(&[
     NAME,
-    Column::string("Min Available", "How many pods must stay.", |object, _| {
+    Column::string("Min Available", "The minimum number of available pods.", |object, _| {
         json!(scalar_or(at(object, "spec.minAvailable"), "N/A"))
     }),
-    Column::string("Max Unavailable", "How many pods may be away.", |object, _| {
+    Column::string("Max Unavailable", "The maximum number of unavailable pods.", |object, _| {
         json!(scalar_or(at(object, "spec.maxUnavailable"), "N/A"))
     }),
-    Column::integer("Allowed Disruptions", "How many pods may go now.", |object, _| {
+    Column::integer("Allowed Disruptions", "The number of evictions allowed now.", |object, _| {
         json!(integer(object, "status.disruptionsAllowed"))
     }),
     AGE,

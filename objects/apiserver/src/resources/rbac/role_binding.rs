@@ -94,14 +94,14 @@ fn subject(subject: &At, namespaced: bool, errors: &mut FieldErrors) {
 
 pub(super) const COLUMNS: Printer = Printer::of(&[
     NAME,
-    Column::string("Role", "What is given.", |object, _| {
+    Column::string("Role", "The granted role.", |object, _| {
         json!(format!("{}/{}", text(object, "roleRef.kind"), text(object, "roleRef.name")))
     }),
     AGE,
-    Column::string("Users", "The users who get it.", |object, _| subjects(object, "User")).wide(),
-    Column::string("Groups", "The groups that get it.", |object, _| subjects(object, "Group"))
+    Column::string("Users", "The bound users.", |object, _| subjects(object, "User")).wide(),
+    Column::string("Groups", "The bound groups.", |object, _| subjects(object, "Group"))
         .wide(),
-    Column::string("ServiceAccounts", "The service accounts that get it.", |object, _| {
+    Column::string("ServiceAccounts", "The bound service accounts.", |object, _| {
         subjects(object, "ServiceAccount")
     })
     .wide(),

@@ -63,10 +63,10 @@ const COLUMNS: Printer = Printer::of(&[
     Column::string("Value", "The taint's value.", |object, _| {
         json!(text(object, "spec.taint.value"))
     }),
-    Column::string("Effect", "What the taint does to pods.", |object, _| {
+    Column::string("Effect", "The taint's effect on pods.", |object, _| {
         json!(text(object, "spec.taint.effect"))
     }),
-    Column::string("TimeAdded", "Since when the devices are tainted.", |object, now| {
+    Column::string("TimeAdded", "The time when the taint was added.", |object, now| {
         match at(object, "spec.taint.timeAdded") {
             Value::Null => json!(""),
             time => json!(since(time, now)),

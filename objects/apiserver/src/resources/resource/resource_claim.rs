@@ -36,7 +36,7 @@ pub(crate) const KIND: Kind = Kind {
 
 const COLUMNS: Printer = Printer::of(&[
     NAME,
-    Column::string("State", "Whether devices are set aside for it.", |object, _| {
+    Column::string("State", "The allocation state of the claim.", |object, _| {
         json!(claim_state(object))
     }),
     AGE,

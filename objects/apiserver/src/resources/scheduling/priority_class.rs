@@ -103,11 +103,11 @@ fn known(value: i64, its_value: i64, class: &At) -> Option<String> {
 const COLUMNS: Printer = Printer::of(&[
     NAME,
     Column::integer("Value", "The priority.", |object, _| json!(integer(object, "value"))),
-    Column::boolean("Global-Default", "Whether pods without a class get it.", |object, _| {
+    Column::boolean("Global-Default", "Whether this is the default class.", |object, _| {
         json!(boolean_or(object, "globalDefault", false))
     }),
     AGE,
-    Column::string("PreemptionPolicy", "Whether its pods push others out.", |object, _| {
+    Column::string("PreemptionPolicy", "Whether its pods preempt others.", |object, _| {
         json!(text(object, "preemptionPolicy"))
     }),
 ]);

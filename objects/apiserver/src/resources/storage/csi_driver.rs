@@ -93,13 +93,13 @@ const COLUMNS: Printer = Printer::of(&[
     Column::boolean("AttachRequired", "Whether volumes are attached first.", |object, _| {
         json!(boolean_or(object, "spec.attachRequired", true))
     }),
-    Column::boolean("PodInfoOnMount", "Whether the driver hears of the pod.", |object, _| {
+    Column::boolean("PodInfoOnMount", "Whether mounts pass pod information.", |object, _| {
         json!(boolean_or(object, "spec.podInfoOnMount", false))
     }),
     Column::boolean("StorageCapacity", "Whether capacities are published.", |object, _| {
         json!(boolean_or(object, "spec.storageCapacity", false))
     }),
-    Column::string("TokenRequests", "For whom the driver gets tokens.", |object, _| {
+    Column::string("TokenRequests", "The audiences of the driver's tokens.", |object, _| {
         match at(object, "spec.tokenRequests") {
             Value::Null => json!("<unset>"),
             _ => {
@@ -112,7 +112,7 @@ const COLUMNS: Printer = Printer::of(&[
     Column::boolean("RequiresRepublish", "Whether mounts are renewed.", |object, _| {
         json!(boolean_or(object, "spec.requiresRepublish", false))
     }),
-    Column::string("Modes", "The lives that volumes can have.", |object, _| {
+    Column::string("Modes", "The supported volume lifecycle modes.", |object, _| {
         let modes = texts(object, "spec.volumeLifecycleModes").join(",");
         json!(if modes.is_empty() { "<none>".to_owned() } else { modes })
     }),

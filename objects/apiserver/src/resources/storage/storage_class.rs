@@ -119,13 +119,13 @@ const COLUMNS: Printer = Printer {
     default_of: Some(|classes| default_class::place(classes, &DEFAULT)),
     ..Printer::of(&[
         NAME,
-        Column::string("Provisioner", "What makes volumes of the class.", |object, _| {
+        Column::string("Provisioner", "The provisioner of the volumes.", |object, _| {
             json!(text(object, "provisioner"))
         }),
-        Column::string("ReclaimPolicy", "What becomes of volumes when claims go.", |object, _| {
+        Column::string("ReclaimPolicy", "How released volumes are reclaimed.", |object, _| {
             json!(present_or(object, "reclaimPolicy", "Delete"))
         }),
-        Column::string("VolumeBindingMode", "When volumes are made and bound.", |object, _| {
+        Column::string("VolumeBindingMode", "When volumes are created and bound.", |object, _| {
             json!(present_or(object, "volumeBindingMode", "Immediate"))
         }),
         Column::string("AllowVolumeExpansion", "Whether volumes can grow.", |object, _| {

@@ -55,7 +55,7 @@ fn attachment(spec: &At, errors: &mut FieldErrors) {
 
 const COLUMNS: Printer = Printer::of(&[
     NAME,
-    Column::string("Attacher", "The driver that attaches.", |object, _| {
+    Column::string("Attacher", "The driver that attaches the volume.", |object, _| {
         json!(text(object, "spec.attacher"))
     })
     .named(),
@@ -63,7 +63,7 @@ const COLUMNS: Printer = Printer::of(&[
         json!(text(object, "spec.source.persistentVolumeName"))
     }),
     Column::string("Node", "The node.", |object, _| json!(text(object, "spec.nodeName"))),
-    Column::boolean("Attached", "Whether it is done.", |object, _| {
+    Column::boolean("Attached", "Whether the volume is attached.", |object, _| {
         json!(boolean_or(object, "status.attached", false))
     }),
     AGE,

@@ -41,7 +41,7 @@ pub(crate) const KIND: Kind = Kind {
 
 const COLUMNS: Printer = Printer::of(&[
     NAME,
-    Column::string("DriverName", "The driver that knows the attributes.", |object, _| {
+    Column::string("DriverName", "The driver that applies the attributes.", |object, _| {
         json!(text(object, "driverName"))
     }),
     AGE,

@@ -74,14 +74,14 @@ fn change_status(new: &At, old: &At, errors: &mut FieldErrors) {
 
 const COLUMNS: Printer = Printer::of(&[
     Column { format: "", ..NAME },
-    Column::string("Resource", "What is stored anew.", |object, _| {
+    Column::string("Resource", "The resource to migrate.", |object, _| {
         let resource = at(object, "spec.resource");
         match text(resource, "group") {
             "" => json!(text(resource, "resource")),
             group => json!(format!("{}.{group}", text(resource, "resource"))),
         }
     }),
-    Column::string("Status", "How far it is.", |object, _| {
+    Column::string("Status", "The migration status.", |object, _| {
         let mut conditions = items(object, "status.conditions").iter().rev();
         let last = conditions.find_map(|condition| match text(condition, "type") {
             kind @ ("Running" | "Failed" | "Succeeded") if condition["status"] == "True" => {

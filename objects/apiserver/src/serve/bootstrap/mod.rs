@@ -82,7 +82,7 @@ pub(crate) async fn keep(
             tracing::warn!(error = status.message, "failed to remove this server's endpoint")
         }
         Err(_) => {
-            tracing::warn!("failed to remove this server's endpoint: the store does not answer")
+            tracing::warn!("failed to remove this server's endpoint: the store is not responding")
         }
     }
 }

@@ -107,7 +107,7 @@ mod tests {
         let three = one.after(&[], &[ended(20), ended(30)]);
         assert_eq!((wait(three, 30), wait(three, 70)), (Some(40), None));
         let later = three.after(&[ended(40)], &[ended(35), ended(50)]);
-        assert_eq!(wait(later, 50), Some(10), "only what failed after the success counts");
+        assert_eq!(wait(later, 50), Some(10), "only failures after the success count");
         assert_eq!(wait(three.after(&[ended(40)], &[]), 40), None);
         assert_eq!(wait(FailureStreak::new(100, at(0)), 0), Some(600));
     }

@@ -114,7 +114,7 @@ mod tests {
         for text in ["", "0", "0,1", "0-2,4,6,7", "5-99"] {
             assert_eq!(set(text).to_string(), text);
         }
-        assert_eq!(set("3,1,2,x,9-7,4-4").to_string(), "1-4", "in order, without what is invalid");
+        assert_eq!(set("3,1,2,x,9-7,4-4").to_string(), "1-4", "sorted, without invalid parts");
         assert_eq!(IndexSet::parse("1,3-9,12", 5).to_string(), "1,3,4", "a Job that was shrunk");
     }
 

@@ -223,7 +223,7 @@ fn a_suspension_counts_no_pod_and_begins_the_deadline_anew() {
     let stopped = look(&job, &running, 5);
     assert_eq!((stopped.deleted.len(), stopped.released.len()), (1, 0));
     assert_eq!((&stopped.status.start_time, stopped.status.active), (&None, Some(0)));
-    assert_eq!(status::patch(&stopped.status)["startTime"], Value::Null, "it is taken away");
+    assert_eq!(status::patch(&stopped.status)["startTime"], Value::Null, "the patch removes it");
     // An older controller keeps `startTime` in the status of a suspended Job.
     let mut kept = stopped.status;
     kept.start_time = Some(k8s_time(0));
@@ -249,7 +249,7 @@ fn an_index_is_tried_as_often_as_it_may_and_the_others_go_on() {
     let with_others = |pod: Value| [&[pod], others.as_slice()].concat();
     let waits = look(&per_index, &with_others(first(0)), 4);
     assert_eq!((waits.created.len(), waits.again), (0, Some(6)));
-    assert_eq!(waits.released, ["b"], "the failed one hands its count to its successor first");
+    assert_eq!(waits.released, ["b"], "the failed pod is kept until its replacement exists");
     assert_eq!(look(&per_index, &with_others(first(0)), 10).created, ["0"]);
     let given_up = look(&per_index, &with_others(first(1)), 10);
     assert_eq!((given_up.created.len(), given_up.reason.as_str()), (0, ""));
@@ -406,7 +406,7 @@ impl JobWorld {
             self.made += 1;
             self.pods.push(pod(&format!("pod-{}", self.made), None, 0));
         }
-        assert!(changes.delete.is_empty(), "nothing is in excess: {changes:?}");
+        assert!(changes.delete.is_empty(), "no pod should be deleted: {changes:?}");
         let created = changes.create.len();
         let progress = JobProgress { end, is_current: true, created, ..JobProgress::default() };
         let update = status::after(&view, progress, now);

@@ -54,7 +54,7 @@ impl Monitors {
             }
         };
         if tokio::time::timeout(patience, all).await.is_err() {
-            tracing::warn!("garbage is collected without some resources, which were not listed");
+            tracing::warn!("starting garbage collection although some resources are not listed");
         }
     }
 

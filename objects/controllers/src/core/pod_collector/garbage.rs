@@ -115,7 +115,7 @@ mod tests {
         let lost = node("Unknown", OUT_OF_SERVICE);
         let there = |meta, status: &Value| pod("p", meta, status.clone(), Some("n"));
         assert!(is_stranded(&there(leaving(30), &running), Some(&lost)));
-        assert!(!is_stranded(&there(json!({}), &running), Some(&lost)), "nobody deleted it");
+        assert!(!is_stranded(&there(json!({}), &running), Some(&lost)), "it is not deleted");
         let mut kept = leaving(0);
         kept["finalizers"] = json!(["a/b"]);
         assert!(!is_stranded(&there(kept, &ended), Some(&lost)), "only finalizers keep it");

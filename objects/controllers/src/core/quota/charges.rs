@@ -89,7 +89,7 @@ mod tests {
         let (charges, key) = (RecentCharges::default(), ObjectKey::new("n", "q"));
         assert!(charges.note(&key, pods(1)));
         tokio::time::advance(UNTIL_SEEN / 2).await;
-        assert!(!charges.note(&key, pods(2)), "a look is due already");
+        assert!(!charges.note(&key, pods(2)), "a recount is already scheduled");
         assert_eq!(charges.of(&key), Some(pods(3)));
         tokio::time::advance(UNTIL_SEEN / 2).await;
         assert_eq!(charges.of(&key), Some(pods(2)));

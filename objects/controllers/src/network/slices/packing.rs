@@ -143,7 +143,7 @@ mod tests {
         let mut slices = Vec::new();
         assert_eq!(writes(&mut slices, 0..1000), 10);
         assert_eq!(writes(&mut slices, 0..1000), 0);
-        assert_eq!(writes(&mut slices, 1..1000), 1, "the oldest is lost");
+        assert_eq!(writes(&mut slices, 1..1000), 1, "the oldest is removed");
         assert_eq!(writes(&mut slices, 1..1001), 1, "a new one fills the gap");
         assert_eq!(writes(&mut slices, (1..1002).filter(|it| *it != 500)), 1, "one is replaced");
         assert_eq!(slices.len(), 10);

@@ -76,7 +76,7 @@ impl Heartbeats {
     /// nodes.
     pub(super) fn server_answered(&mut self, now: Instant) {
         if now.saturating_duration_since(self.server_answered) > self.gap_max {
-            tracing::info!("the API server answers again: the grace period of nodes restarts");
+            tracing::info!("the API server is reachable again: restarting node grace periods");
             self.begin_anew(now);
         }
         self.server_answered = now;

@@ -87,7 +87,7 @@ impl NodeKeeper {
         match tokio::time::timeout(self.settings.monitor_period, asked).await {
             Ok(Ok(())) => true,
             Ok(Err(error)) => {
-                tracing::debug!(%error, "the API server does not say how the nodes are");
+                tracing::debug!(%error, "cannot read a node's Lease from the API server");
                 false
             }
             Err(_) => false,
@@ -106,7 +106,7 @@ impl NodeKeeper {
                 tracing::info!(node = name, "is lost: evicting the pods that do not tolerate it")
             }
             // The next periodic check queues the node for eviction again.
-            Err(error) => tracing::debug!(node = name, %error, "was not tainted"),
+            Err(error) => tracing::debug!(node = name, %error, "cannot taint the node"),
         }
     }
 }

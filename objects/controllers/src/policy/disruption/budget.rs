@@ -251,7 +251,7 @@ mod tests {
         assert_eq!(spared(&three, 3), (Some(3), Some(2), enough));
         let one = [("a", "ready"), ("b", "not ready"), ("c", "leaving")];
         assert_eq!(spared(&one, 3), (Some(1), Some(0), short.clone()));
-        assert_eq!(spared(&three, 0), (Some(3), Some(0), short), "nobody expects them");
+        assert_eq!(spared(&three, 0), (Some(3), Some(0), short), "no pods are expected");
     }
 
     #[test]
@@ -267,8 +267,8 @@ mod tests {
         assert_eq!(disrupted.look_again_after(now()).expect("a time").as_secs(), 60);
         let numbers = PodNumbers { expected: 4, desired_healthy: 1 };
         let status = status(&budget, numbers, &pods, &disrupted, now());
-        assert_eq!(status.current_healthy, Some(2), "b, which did not go, and d");
-        let left = status.disrupted_pods.expect("one is on its way");
+        assert_eq!(status.current_healthy, Some(2), "b, which was not deleted, and d");
+        let left = status.disrupted_pods.expect("one eviction is pending");
         assert_eq!(left.into_keys().collect::<Vec<_>>(), ["a"]);
     }
 

@@ -51,7 +51,7 @@ impl FolderProvisioner {
     fn volume_for(&self, claim: &PersistentVolumeClaim) -> Result<PersistentVolume, String> {
         let class = self.classes.get(&ObjectKey::new("", claim.class().unwrap_or_default()));
         let class = class.filter(|class| class.provisioner == PROVISIONER);
-        let class = class.ok_or("the claim's class does not exist, or does not make folders")?;
+        let class = class.ok_or("the claim's class does not exist, or has another provisioner")?;
         if let Some(feature) = unsupported_feature(claim, &class) {
             return Err(format!("a folder on one node does not support {feature}"));
         }
@@ -62,7 +62,7 @@ impl FolderProvisioner {
         let node = node.ok_or_else(|| format!("node {node_name:?} does not exist"))?;
         let place = node.annotations().get(ROOT).zip(node.labels().get(HOSTNAME));
         let (root, host) = place.ok_or_else(|| {
-            format!("node {node_name:?} makes no folders: `engram node` does not run it")
+            format!("node {node_name:?} cannot create folders: it does not run `engram node`")
         })?;
         let name = format!("pvc-{}", claim.uid().unwrap_or_default());
         let spec = claim.spec.clone().unwrap_or_default();

@@ -48,7 +48,7 @@ pub async fn serve_node(
             let metadata =
                 json!({"resourceVersion": node.resource_version(), "annotations": changes});
             if let Err(error) = patch(&client, &node, json!({"metadata": metadata})).await {
-                tracing::info!(%error, "the node will report its folders again");
+                tracing::info!(%error, "failed to report folder results; will retry");
             }
         }
     };
@@ -87,7 +87,7 @@ fn do_task(root: &Path, volume: &str, task: &str) -> io::Result<()> {
     }
     let folder = root.join(volume);
     match task {
-        CREATE if folder.is_symlink() => Err(io::Error::other("a link has its name")),
+        CREATE if folder.is_symlink() => Err(io::Error::other("the path is a symbolic link")),
         CREATE => {
             // The folder is world-writable, because a pod may run as any user. The permissions of
             // the root folder keep the machine's other users out.

@@ -33,7 +33,7 @@ impl FolderProvisioner {
         };
         let reason = if task == CREATE { "ProvisioningFailed" } else { "VolumeFailedDelete" };
         let Some(node) = self.nodes.try_get(&ObjectKey::new("", node_name))? else {
-            let why = format!("node {node_name:?} is gone; if it stays so, delete this volume");
+            let why = format!("node {node_name:?} is gone; delete this volume if it will not return");
             self.recorder.warning(&volume, reason, why);
             return self.let_go(volume).await.map(|_| Some(RETRY_PERIOD));
         };

@@ -108,7 +108,7 @@ impl Requests {
         match read::message(&self.schema, self.message, value) {
             Ok(message) => Some(framed(&message)),
             Err(error) => {
-                tracing::debug!(%error, "a request of a JSON stream is refused");
+                tracing::debug!(%error, "rejected a request in a JSON stream");
                 self.ended = true;
                 None
             }
@@ -139,7 +139,7 @@ impl http_body::Body for Requests {
                     }
                 },
                 Err(error) => {
-                    tracing::debug!(%error, "a JSON stream is refused");
+                    tracing::debug!(%error, "rejected an invalid JSON stream");
                     this.ended = true;
                     None
                 }

@@ -29,11 +29,11 @@ pub fn fuzz_gateway(path: usize, body: &[u8]) {
 
 fn inputs() -> (Schema, Vec<MessageIndex>) {
     let pool = DescriptorPool::decode(services::DESCRIPTORS)
-        .expect("the descriptors were made by the same build");
+        .expect("the descriptors come from the same build");
     let mut schema = Schema::default();
     let inputs =
         GATEWAY_PATHS.iter().map(|path| schema.of_method(&pool, path.service, path.method));
-    let inputs = inputs.map(|found| found.expect("a test holds every path against them").0);
+    let inputs = inputs.map(|found| found.expect("every path has a descriptor").0);
     let inputs = inputs.collect();
     (schema, inputs)
 }

@@ -67,11 +67,11 @@ impl Gateway {
     /// message.
     pub(crate) fn new(grpc: GrpcRouter, request_bytes_max: usize) -> Self {
         let pool = DescriptorPool::decode(services::DESCRIPTORS)
-            .expect("the descriptors were made by the same build");
+            .expect("the descriptors come from the same build");
         let mut schema = Schema::default();
         let routes = GATEWAY_PATHS.iter().map(|path| {
             let route = Route::new(&pool, &mut schema, path);
-            (path.path, route.expect("a test holds every path against the descriptors"))
+            (path.path, route.expect("every gateway path has a descriptor, as a test checks"))
         });
         let routes = routes.collect();
         Gateway(Arc::new(GatewayState {

@@ -464,15 +464,15 @@ mod tests {
     use proto::etcdserverpb as pb;
 
     fn read(method: (&str, &str), text: &str) -> Result<Vec<u8>, String> {
-        let pool = DescriptorPool::decode(services::DESCRIPTORS).expect("our own descriptors");
+        let pool = DescriptorPool::decode(services::DESCRIPTORS).expect("valid descriptors");
         let mut schema = Schema::default();
-        let (input, _) = schema.of_method(&pool, method.0, method.1).expect("it is described");
+        let (input, _) = schema.of_method(&pool, method.0, method.1).expect("a known method");
         message(&schema, input, text.as_bytes())
     }
 
     fn range(text: &str) -> Result<pb::RangeRequest, String> {
         let bytes = read(("etcdserverpb.KV", "Range"), text)?;
-        Ok(pb::RangeRequest::decode(bytes.as_slice()).expect("it is the message"))
+        Ok(pb::RangeRequest::decode(bytes.as_slice()).expect("a valid message"))
     }
 
     #[test]
@@ -498,8 +498,8 @@ mod tests {
     fn nested_messages_are_read() {
         let text = r#"{"compare":[{"key":"YQ==","target":"VERSION","version":"0"}],
             "success":[{"requestPut":{"key":"YQ==","value":"Yg=="}},{"request_txn":{}}]}"#;
-        let bytes = read(("etcdserverpb.KV", "Txn"), text).expect("it is read");
-        let txn = pb::TxnRequest::decode(bytes.as_slice()).expect("it is the message");
+        let bytes = read(("etcdserverpb.KV", "Txn"), text).expect("valid JSON");
+        let txn = pb::TxnRequest::decode(bytes.as_slice()).expect("a valid message");
         assert_eq!((txn.compare.len(), txn.success.len()), (1, 2));
         let zero = Some(pb::compare::TargetUnion::Version(0));
         assert_eq!(txn.compare[0].target_union, zero, "zero in a oneof is not absent");
@@ -537,7 +537,7 @@ mod tests {
             assert_eq!(range(text), Err(error), "{text}");
         }
         let bytes = [b"{\"\xff\":1}".as_slice()].concat();
-        let pool = DescriptorPool::decode(services::DESCRIPTORS).expect("our own descriptors");
+        let pool = DescriptorPool::decode(services::DESCRIPTORS).expect("valid descriptors");
         let mut schema = Schema::default();
         let (input, _) = schema.of_method(&pool, "etcdserverpb.KV", "Put").expect("described");
         let text = "proto: syntax error (line 1:2): invalid UTF-8 in string";
@@ -561,7 +561,7 @@ mod tests {
         let whole =
             br#"{"compare":[{"key":"YQ==","version":"0"}],"x":[1,{"y":"\u00e9\ud83d\ude00"}],
             "success":[{"request_put":{"key":"YQ==","lease":-1.5e1,"prev_kv":true}}]}"#;
-        let pool = DescriptorPool::decode(services::DESCRIPTORS).expect("our own descriptors");
+        let pool = DescriptorPool::decode(services::DESCRIPTORS).expect("valid descriptors");
         let mut schema = Schema::default();
         let (input, _) = schema.of_method(&pool, "etcdserverpb.KV", "Txn").expect("described");
         let mut read = 0;
@@ -578,7 +578,7 @@ mod tests {
                 drop(message(&schema, input, &changed));
             }
         }
-        assert!(read > 100, "some changes leave a request: {read}");
+        assert!(read > 100, "some mutations stay valid: {read}");
     }
 
     #[test]

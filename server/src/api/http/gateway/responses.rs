@@ -16,7 +16,7 @@ pub(super) fn http_code(code: Code) -> StatusCode {
     match code {
         Code::Ok => StatusCode::OK,
         // Not a standard code; nginx introduced it for clients that disconnected.
-        Code::Cancelled => StatusCode::from_u16(499).expect("it is in the range of codes"),
+        Code::Cancelled => StatusCode::from_u16(499).expect("499 is a valid status code"),
         Code::InvalidArgument | Code::FailedPrecondition | Code::OutOfRange => {
             StatusCode::BAD_REQUEST
         }

@@ -164,7 +164,7 @@ mod tests {
 
     #[test]
     fn fields_have_the_names_of_the_published_files() {
-        let pool = DescriptorPool::decode(services::DESCRIPTORS).expect("our own descriptors");
+        let pool = DescriptorPool::decode(services::DESCRIPTORS).expect("valid descriptors");
         let names = |message: &str| -> Vec<_> {
             let message = pool.get_message_by_name(message).expect("a message of the API");
             message.fields().map(|field| published(&field)).collect()
@@ -178,7 +178,7 @@ mod tests {
 
     #[test]
     fn no_field_of_any_rpc_is_of_an_unknown_kind() {
-        let pool = DescriptorPool::decode(services::DESCRIPTORS).expect("our own descriptors");
+        let pool = DescriptorPool::decode(services::DESCRIPTORS).expect("valid descriptors");
         let mut schema = Schema::default();
         let mut fields = 0;
         for service in pool.services() {

@@ -208,9 +208,9 @@ mod tests {
     use proto::mvccpb::KeyValue;
 
     fn written(method: (&str, &str), bytes: &[u8]) -> Result<String, NoMessage> {
-        let pool = DescriptorPool::decode(services::DESCRIPTORS).expect("our own descriptors");
+        let pool = DescriptorPool::decode(services::DESCRIPTORS).expect("valid descriptors");
         let mut schema = Schema::default();
-        let (_, output) = schema.of_method(&pool, method.0, method.1).expect("it is described");
+        let (_, output) = schema.of_method(&pool, method.0, method.1).expect("a known method");
         let mut out = String::new();
         message(&schema, output, bytes, &mut out).map(|()| out)
     }

@@ -88,7 +88,7 @@ async fn a_conversion_that_hangs_ends_in_time() {
     tokio::time::pause();
     let began = tokio::time::Instant::now();
     let refusal = server.create(V2, json!({"metadata": {"name": "a"}, "count": HANGS})).await;
-    let refusal = refusal.expect_err("no answer").message;
+    let refusal = refusal.expect_err("no response").message;
     assert!(refusal.ends_with("?timeout=30s\": context deadline exceeded"), "{refusal}");
     assert_eq!(began.elapsed().as_secs(), 30);
 }

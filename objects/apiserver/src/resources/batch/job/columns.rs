@@ -11,11 +11,11 @@ use crate::tables::read::{at, holds, integer, is_being_deleted};
 
 pub(crate) const COLUMNS: Printer = Printer::of(&[
     NAME,
-    Column::string("Status", "Where the job stands.", |job, _| json!(job_status(job))),
-    Column::string("Completions", "Pods that succeeded, of those wanted.", |job, _| {
+    Column::string("Status", "The status of the job.", |job, _| json!(job_status(job))),
+    Column::string("Completions", "The number of succeeded pods and of required completions.", |job, _| {
         json!(completions(job))
     }),
-    Column::string("Duration", "How long it ran, or runs by now.", |job, now| {
+    Column::string("Duration", "How long the job ran, or has been running.", |job, now| {
         json!(job_duration(job, now))
     }),
     AGE,

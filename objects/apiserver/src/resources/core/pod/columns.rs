@@ -20,20 +20,20 @@ pub(crate) const COLUMNS: Printer = Printer {
     conditions: Some(completed),
     ..Printer::of(&[
         NAME,
-        Column::string("Ready", "Containers that are ready, of all.", |pod, now| {
+        Column::string("Ready", "The number of ready containers and of all containers.", |pod, now| {
             let sum = summary(pod, now);
             json!(format!("{}/{}", sum.ready, sum.total))
         }),
         Column::string(
             "Status",
-            "What the pod's containers are doing, in one word.",
+            "The aggregate status of the pod's containers.",
             |pod, now| json!(summary(pod, now).reason),
         ),
         Column::string("Restarts", "How often containers were restarted.", |pod, now| {
             json!(summary(pod, now).restarts)
         }),
         AGE,
-        Column::string("IP", "The pod's first address.", |pod, _| {
+        Column::string("IP", "The pod's primary IP address.", |pod, _| {
             let first = items(pod, "status.podIPs").first().unwrap_or(&Value::Null);
             json!(text_or(first, "ip", "<none>"))
         })
@@ -42,11 +42,11 @@ pub(crate) const COLUMNS: Printer = Printer {
             json!(text_or(pod, "spec.nodeName", "<none>"))
         })
         .wide(),
-        Column::string("Nominated Node", "The node being cleared for the pod.", |pod, _| {
+        Column::string("Nominated Node", "The node on which pods are preempted for this pod.", |pod, _| {
             json!(text_or(pod, "status.nominatedNodeName", "<none>"))
         })
         .wide(),
-        Column::string("Readiness Gates", "Readiness gates that hold, of all.", |pod, _| {
+        Column::string("Readiness Gates", "The number of satisfied readiness gates and of all gates.", |pod, _| {
             json!(readiness_gates(pod))
         })
         .wide(),

@@ -107,7 +107,7 @@ impl<'a> Payer<'a> {
             return;
         }
         if let Err(error) = self.try_refund(name, amounts).await {
-            tracing::warn!(quota = %name, error = error.message, "failed to refund a charge");
+            tracing::warn!(quota = %name, error = error.message, "failed to refund a quota charge");
         }
     }
 

@@ -13,17 +13,17 @@ pub(crate) const COLUMNS: Printer = Printer::of(&[
     Column::string("Type", "How the service is reached.", |object, _| {
         json!(text(object, "spec.type"))
     }),
-    Column::string("Cluster-IP", "Its address inside of the cluster.", |object, _| {
+    Column::string("Cluster-IP", "The IP address inside the cluster.", |object, _| {
         json!(texts(object, "spec.clusterIPs").first().copied().unwrap_or("<none>"))
     }),
-    Column::string("External-IP", "Its addresses outside of the cluster.", |object, _| {
+    Column::string("External-IP", "The addresses outside the cluster.", |object, _| {
         json!(external_addresses(object))
     }),
-    Column::string("Port(s)", "Its ports, with those of the nodes.", |object, _| {
+    Column::string("Port(s)", "The service ports and node ports.", |object, _| {
         json!(service_ports(object))
     }),
     AGE,
-    Column::string("Selector", "Which pods answer for it.", |object, _| {
+    Column::string("Selector", "The selector of the backend pods.", |object, _| {
         json!(labels(object, "spec.selector"))
     })
     .wide(),

@@ -178,12 +178,12 @@ mod tests {
         let mut ports = NodePorts::empty();
         ports.set(30_080, true);
         for n in 0..2682 {
-            let port = ports.free_from(n * 7919).expect("one is free");
+            let port = ports.free_from(n * 7919).expect("a port is free");
             assert!((30_086..=32_767).contains(&port), "{port}");
             ports.set(port, true);
         }
         for n in 0..85 {
-            let port = ports.free_from(n * 7919).expect("one is free");
+            let port = ports.free_from(n * 7919).expect("a port is free");
             assert!((30_000..30_086).contains(&port), "{port}");
             ports.set(port, true);
         }
